@@ -142,7 +142,10 @@ class Recipient(BrowserTest):
         proved = verifier.locator(".said.good blockquote").all_text_contents()
         self.assertEqual([words for words in proved if words in SAID], SAID)
         self.assertIn(f"Noted: {SAID[-1].upper()}", proved)
-        self.assertIn("Result of the tool get_order", text(verifier.locator(".said", has_text=re.compile(DELIVERED))))
+        self.assertIn(
+            "Result of the tool get_order",
+            text(verifier.locator(".said", has_text=re.compile(DELIVERED))),
+        )
         self.assertIn("the operator's word", text(verifier))
         self.assert_accessible(verifier, "proved-words")
 
@@ -187,7 +190,9 @@ class Recipient(BrowserTest):
         erasure = client.erase_person(ANN, reason="gdpr-17", approver="dpo")
         self.assertEqual([it.reason for it in erasure.remaining].count("exported"), 2)
 
-        verdict = candor.verify(client.evidence(f"chat-of-{ANN}", contents=True), policy, require="contents")
+        verdict = candor.verify(
+            client.evidence(f"chat-of-{ANN}", contents=True), policy, require="contents"
+        )
         self.assertRegex(verdict.answer, r"Contents: \d+ erased$")
         self.assertEqual({it.label for it in verdict.texts}, {"Erased"})
 

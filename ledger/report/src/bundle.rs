@@ -10,11 +10,10 @@ use candor_ledger::index::{Excerpt, LEAF_LEN, Leaf, RunProof, Slice};
 use candor_ledger::text::{base64, parse_base64};
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
 use candor_records::names;
-use candor_records::transcript::Transcript;
+use candor_records::transcript::{Block, Transcript};
 use candor_records::view::Revision;
 use serde::{Deserialize, Serialize};
 
-use crate::contents::{StatedTexts, StatedTurn};
 use crate::issuer::{Issuer, LocalZone};
 use crate::scope::Scope;
 use crate::strays::EventCounts;
@@ -267,6 +266,25 @@ pub struct Content {
     /// True if the verifier itself has decrypted it. No file can set this.
     #[serde(skip)]
     pub(crate) is_proved: bool,
+}
+
+/// The texts that a file shows in place of contents which it may not disclose whole.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct StatedTexts {
+    pub contents: Vec<Content>,
+    pub turns: Vec<StatedTurn>,
+}
+
+/// What a record adds to a conversation beyond its proved contents.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct StatedTurn {
+    pub(crate) entry: u64,
+    /// The blocks that precede the proved ones, usually those of the request.
+    pub(crate) before: Vec<Block>,
+    pub(crate) after: Vec<Block>,
 }
 
 /// A table of plain text.

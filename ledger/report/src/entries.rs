@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::entry::Entry;
+use candor_ledger::evidence::Evidence;
 use candor_ledger::export::parse_hidden;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::ProvedRegister;
@@ -107,4 +108,16 @@ fn parse(line: &[u8], seq: Seq) -> Result<Entry, Failure> {
         return Err(Box::new(finding.diff(seq, entry.seq)));
     }
     Ok(entry)
+}
+
+/// Returns the entries about the subject of evidence, oldest first.
+pub(crate) fn own_entries(evidence: &Evidence) -> Vec<Entry> {
+    evidence
+        .entries
+        .iter()
+        .filter_map(|source| Entry::parse(source.line.as_bytes()).ok())
+        .filter(|entry| {
+            entry.tenant == evidence.tenant && entry.subject.to_string() == evidence.subject
+        })
+        .collect()
 }

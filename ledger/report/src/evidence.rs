@@ -1,13 +1,13 @@
 //! The verdict on evidence, with the texts that it shows.
 
 use candor_ledger::anchoring::{AuditOptions, OutsideReport};
-use candor_ledger::entry::Entry;
 use candor_ledger::evidence::{Evidence, EvidenceFile};
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::{ExpectedEvidence, Outcome, Report, verify_evidence_with_contents};
 
 use crate::caveats;
 use crate::contents::{CaseContents, ShownContents, StatedTexts};
+use crate::entries::own_entries;
 use crate::page::TimelinePage;
 use crate::summary::{StatedQuestion, Summary, of_evidence};
 
@@ -67,16 +67,4 @@ impl VerifiedEvidence {
         of_evidence((kind, evidence), &self.report, &self.outside, stated)
             .with_contents(self.contents.clone())
     }
-}
-
-/// Returns the entries about the file's subject, oldest first.
-pub(crate) fn own_entries(evidence: &Evidence) -> Vec<Entry> {
-    evidence
-        .entries
-        .iter()
-        .filter_map(|source| Entry::parse(source.line.as_bytes()).ok())
-        .filter(|entry| {
-            entry.tenant == evidence.tenant && entry.subject.to_string() == evidence.subject
-        })
-        .collect()
 }

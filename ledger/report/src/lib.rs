@@ -18,6 +18,7 @@ mod completeness;
 #[doc(hidden)]
 pub mod contents;
 mod coverage;
+mod disclosure;
 mod ending;
 mod entries;
 mod evidence;

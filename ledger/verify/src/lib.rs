@@ -36,9 +36,27 @@ mod trust;
 
 #[doc(hidden)]
 pub use audit::anchoring as outside;
-pub use audit::{anchoring, contents, evidence, export, proof, receipt, verify, witnessed_proof};
+pub use audit::{anchoring, evidence, export, proof, receipt, verify, witnessed_proof};
 pub use format::{canonical, decimal, digest, escape, fingerprint, ids, text, time};
 pub use trust::{checkpoint, head, note, policy};
+
+/// The contents of records, such as prompts and responses, as files disclose and prove them.
+///
+/// ```text
+/// checkpoint -> entry -> digest of the ciphertext -> ciphertext + that record's key -> content
+/// ```
+///
+/// Start with [`verify::verify_evidence_with_contents`].
+pub mod contents {
+    #[doc(hidden)]
+    pub use crate::audit::contents::{cipher, packing, piece};
+    pub use crate::audit::evidence::disclosed::DisclosedRecord;
+    #[doc(hidden)]
+    pub use crate::audit::evidence::disclosed::{export_request_id, is_export};
+    #[doc(hidden)]
+    pub use crate::audit::verify::contents::UNBOUND_CAVEAT;
+    pub use crate::audit::verify::contents::{Content, Contents};
+}
 
 /// Updating a trust policy through signed membership changes and key rotations.
 pub mod succession {

@@ -5,8 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use candor_ledger::ids::Seq;
 use serde::{Deserialize, Serialize};
 
-use super::content::role;
-
 /// The bytes of a case's raw requests and responses that a file carries beside the transcript. Each
 /// request repeats the history, so those of a long conversation would not fit.
 pub const RAW_LEN_MAX: usize = 8 << 20;
@@ -156,14 +154,6 @@ impl Block {
             is_from_history: false,
             is_unproved: false,
         }
-    }
-
-    /// Returns the remark that stands for a content which a file leaves out.
-    pub fn left_out(role: &str) -> Self {
-        Self::remark(format!(
-            "The stored {} is not in this file.",
-            role::label(role)
-        ))
     }
 
     pub(super) fn remark(text: impl Into<String>) -> Self {

@@ -129,3 +129,13 @@ impl<'s> Source<'s> {
             .copied()
     }
 }
+
+impl Block {
+    /// Returns the remark that stands for a content which a file leaves out.
+    pub fn left_out(role: &str) -> Self {
+        Self::remark(format!(
+            "The stored {} is not in this file.",
+            role::label(role)
+        ))
+    }
+}

@@ -9,29 +9,9 @@ use candor_ledger::ids::Seq;
 use candor_records::transcript::{
     self, Block, Builder, RAW_LEN_MAX, Speaker, Transcript, Turn, role,
 };
-use serde::{Deserialize, Serialize};
 
-use super::shown::ContentCounts;
-use crate::bundle::{Content, Packed};
-
-/// The texts that a file shows in place of contents which it may not disclose whole.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-#[non_exhaustive]
-pub struct StatedTexts {
-    pub contents: Vec<Content>,
-    pub turns: Vec<StatedTurn>,
-}
-
-/// What a record adds to a conversation beyond its proved contents.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct StatedTurn {
-    pub(crate) entry: u64,
-    /// The blocks that precede the proved ones, usually those of the request.
-    pub(crate) before: Vec<Block>,
-    pub(crate) after: Vec<Block>,
-}
+use super::counts::ContentCounts;
+use crate::bundle::{Content, Packed, StatedTexts, StatedTurn};
 
 /// The contents of a case, as a page shows them.
 #[derive(Default)]
@@ -85,7 +65,7 @@ impl CaseContents {
     }
 
     /// Takes the finished transcript that a report of layout 3 has.
-    pub(super) fn set_stated_transcript(&mut self, transcript: &Transcript) {
+    pub(crate) fn set_stated_transcript(&mut self, transcript: &Transcript) {
         for turn in &transcript.turns {
             let has_raw = self.by_record.contains_key(&Seq(turn.entry));
             let others = self.left_out.remove(&Seq(turn.entry)).unwrap_or_default();

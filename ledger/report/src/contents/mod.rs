@@ -3,12 +3,15 @@
 //! Whatever is called proved is derived here from ciphertexts, never taken from a second copy.
 
 mod case;
-mod report;
+mod counts;
 mod shown;
 mod withhold;
 
+pub use crate::bundle::{StatedTexts, StatedTurn};
 pub(crate) use case::CaseContents;
-pub use case::{StatedTexts, StatedTurn};
-pub use report::FURTHER_CALLS;
-pub use shown::{ContentCounts, ShownContents, ShownText};
+pub use counts::ContentCounts;
+pub use shown::{ShownContents, ShownText};
 pub use withhold::withhold;
+
+/// Starts the title of a table with the words of calls outside a person's cases.
+pub const FURTHER_CALLS: &str = "Further calls about this person";

@@ -1,28 +1,13 @@
-//! The contents of a file, as a verdict counts and lists them.
-
-use std::ops::AddAssign;
+//! The contents of a file, as a verdict lists them.
 
 use candor_ledger::entry::Subject;
 use candor_ledger::text::base64;
-use candor_ledger::verify::{Fault, Finding, Outcome, Report};
 use candor_records::timeline::describe_content;
 use candor_records::transcript::{Block, Part, visible};
 use serde::Serialize;
 
 use super::case::CaseContents;
-use crate::page::count;
-
-/// The number of a file's contents in each state.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
-pub struct ContentCounts {
-    pub proved: usize,
-    /// Those that are shown on the sender's word.
-    pub unproved: usize,
-    /// Those that the entries name, and that are neither shown nor erased.
-    pub left_out: usize,
-    pub erased: usize,
-}
+use super::counts::ContentCounts;
 
 /// The contents of all cases in a file.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -48,64 +33,6 @@ pub struct ShownText {
     pub base64: Option<String>,
     #[serde(rename = "proved")]
     pub is_proved: bool,
-}
-
-impl ContentCounts {
-    /// Whether the file shows any content.
-    pub fn has_texts(self) -> bool {
-        self.proved + self.unproved > 0
-    }
-
-    /// Returns the sentence for a verdict's answer, unless the records have no contents.
-    pub(crate) fn describe(self) -> Option<String> {
-        let states = [
-            (self.proved, "proved"),
-            (self.unproved, "shown but NOT proved"),
-            (self.left_out, "not in this file"),
-            (self.erased, "erased"),
-        ];
-        let parts: Vec<_> = states
-            .into_iter()
-            .filter(|(number, _)| *number > 0)
-            .map(|(number, state)| format!("{number} {state}"))
-            .collect();
-        (!parts.is_empty()).then(|| format!("Contents: {}", parts.join(", ")))
-    }
-
-    /// Fails a successful verdict unless every content is proved or erased.
-    pub fn require_in(self, report: &mut Report) {
-        if report.outcome == Outcome::Proved
-            && let Some(finding) = self.require_all()
-        {
-            report.add_unmet(finding);
-        }
-    }
-
-    pub(super) fn require_all(self) -> Option<Finding> {
-        self.refuse_unproved().or(self.refuse_left_out())
-    }
-
-    pub(crate) fn refuse_unproved(self) -> Option<Finding> {
-        let problem = format!("it shows {} without proof", count(self.unproved, "content"));
-        (self.unproved > 0).then(|| unmet("contents-not-proved", problem))
-    }
-
-    pub(super) fn refuse_left_out(self) -> Option<Finding> {
-        let problem = format!(
-            "it lacks {} that no entry has erased",
-            count(self.left_out, "content")
-        );
-        (self.left_out > 0).then(|| unmet("contents-missing", problem))
-    }
-}
-
-impl AddAssign for ContentCounts {
-    fn add_assign(&mut self, other: Self) {
-        self.proved += other.proved;
-        self.unproved += other.unproved;
-        self.left_out += other.left_out;
-        self.erased += other.erased;
-    }
 }
 
 impl ShownText {
@@ -204,8 +131,4 @@ fn labelled_parts(block: &Block) -> Vec<(String, Part)> {
         );
     }
     parts
-}
-
-fn unmet(code: &'static str, problem: String) -> Finding {
-    Finding::new(Fault::PolicyNotMet, code, "the file", problem)
 }

@@ -13,8 +13,8 @@ use candor_ledger::verify::Finding;
 use candor_records::transcript::{self, Block, Part, Speaker, SystemPrompts, Transcript, Turn};
 use candor_records::view::Record;
 
-use super::case::{CaseContents, StatedTexts, StatedTurn};
-use crate::bundle::Content;
+use super::case::CaseContents;
+use crate::bundle::{Content, StatedTexts, StatedTurn};
 
 /// Removes from `records` what the reader of `entries` must not get, and returns the texts to show
 /// in its place. `opened` has the contents of all the records.

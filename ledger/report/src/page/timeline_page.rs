@@ -23,7 +23,7 @@ use super::timelines::{
 use crate::bundle::{DATA_END, LATEST_LAYOUT};
 use crate::contents::{CaseContents, ContentCounts, StatedTexts};
 use crate::ending::Ending;
-use crate::evidence::own_entries;
+use crate::entries::own_entries;
 use crate::{Failure, unreadable};
 
 const DATA_START: &str = "<script type=\"application/json\" id=\"candor.timeline.v1\">";

@@ -17,7 +17,7 @@ use super::question::StatedQuestion;
 use super::verdict::{Basis, Summary};
 use crate::caveats::{self, OWN_REPLAY};
 use crate::ending::{Ending, count_missing};
-use crate::evidence::own_entries;
+use crate::entries::own_entries;
 use crate::page;
 use crate::strays::EventTotals;
 use crate::verdict::{OUTDATED_COUNTS_SEPARATOR, Verification};

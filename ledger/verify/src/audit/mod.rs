@@ -1,7 +1,7 @@
 //! The files that an auditor receives, and their verification.
 
 pub mod anchoring;
-pub mod contents;
+pub(crate) mod contents;
 pub mod evidence;
 pub mod export;
 pub(crate) mod follower;

@@ -165,7 +165,7 @@ async fn all_entries_under_a_name_are_proved_to_its_tenant_alone() {
     assert_eq!(find(root, &person), ["decision:1"]);
     verify(
         root,
-        &person,
+        &format!("{person} --require complete"),
         4,
         &["exactly 1 entry", "the operator's word"],
     );

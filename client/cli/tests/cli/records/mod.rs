@@ -140,7 +140,7 @@ async fn a_decision_is_shown_by_its_id_and_proved_to_outsiders() {
     run(root, "record show loan-17 --contents --html loan.html");
     let page = fs::read_to_string(root.join("loan.html")).unwrap();
     assert_contains(&page, &["u-4 overrode the decision: approved", "alert(1)"]);
-    assert!(!page.contains("<script"), "{page}");
+    assert_eq!(page.matches("<script").count(), 1, "only the page's data");
 
     let (_, evidence) = page.split_once("base64,").unwrap();
     let evidence = STANDARD
@@ -153,8 +153,8 @@ async fn a_decision_is_shown_by_its_id_and_proved_to_outsiders() {
     fs::write(root.join("edited.html"), page.replace("overrode", "upheld")).unwrap();
     let edited = command(root, "verify edited.html --verbose");
     let text = output_text(&edited);
-    assert_eq!(edited.status.code(), Some(3), "{text}");
-    assert_contains(&text, &["text-not-verified", "record.add decision:loan-17"]);
+    assert_eq!(edited.status.code(), Some(1), "{text}");
+    assert_contains(&text, &["text-changed"]);
 }
 
 /// Covers each step's inputs, its policy and its outcome.

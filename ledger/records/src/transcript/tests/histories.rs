@@ -163,7 +163,7 @@ fn only_messages_that_were_shown_are_skipped() {
 fn an_erased_or_cut_turn_keeps_its_place() {
     let mut case = play(&["a A", "a A b B", "a A b B c C"]);
     case.erase(1);
-    let erased = "N:The request can no longer be read: erased. N:The response can no longer be read: erased.";
+    let erased = "N:The request can no longer be read: erased in entry 3. N:The response can no longer be read: erased in entry 3.";
     assert_eq!(
         case.outline(),
         format!("U:a A:A {erased} U~:b A~:B U:c A:C")

@@ -22,6 +22,7 @@ use crate::format::ids::{Seq, TreeSize};
 use crate::format::text::base64;
 use crate::tree::NodeHash;
 
+pub(crate) mod disclosed;
 mod proofs;
 pub(super) mod read;
 

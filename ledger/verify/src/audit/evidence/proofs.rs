@@ -10,9 +10,9 @@
 //! Each `path` is the consistency path between that tree and the checkpoint, from the smaller to
 //! the larger.
 
+use super::disclosed::DisclosedRecord;
 use super::read::{self, ObjectReader};
 use super::{ENTRIES_MAX, Evidence, EvidenceError, FORMAT, FORMAT_V2, FORMAT_V3, list};
-use crate::audit::contents::DisclosedRecord;
 use crate::format::canonical::{Object, Value};
 use crate::format::ids::TreeSize;
 use crate::format::text::base64;

@@ -13,8 +13,9 @@
 //! Verification cannot prove that an output was correct, that a caller reported its model
 //! truthfully, that the named actor made the request, or that every event was recorded.
 
+use self::contents::Contents;
 use crate::audit::anchoring::{AuditOptions, OutsideProofs, OutsideReport};
-use crate::audit::contents::{Contents, DisclosedRecord};
+use crate::audit::evidence::disclosed::DisclosedRecord;
 use crate::audit::evidence::{Claim, Evidence, EvidenceFile};
 use crate::entry::Entry;
 use crate::format::canonical::QUOTED_CHARS_MAX;
@@ -27,6 +28,7 @@ mod checkpoint;
 mod claims;
 #[doc(hidden)]
 pub mod clock;
+pub(crate) mod contents;
 #[doc(hidden)]
 pub mod entries;
 #[doc(hidden)]

@@ -1,9 +1,10 @@
 //! Finds what evidence leaves out. Its claims cannot show that, because its sender chose them.
 
+use super::contents::Contents;
 use super::{ExpectedEvidence, Fault, Finding, quoted};
 use crate::audit::contents::packing::Dependencies;
-use crate::audit::contents::{Contents, is_export};
 use crate::audit::evidence::Claim;
+use crate::audit::evidence::disclosed::is_export;
 use crate::entry::{Body, Entry, Subject, tenant};
 
 /// Returns a finding if an entry is missing between those of the subject that a file shows.

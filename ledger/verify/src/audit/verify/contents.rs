@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use super::cipher::{ValueKey, key_id};
-use super::disclosed::DisclosedRecord;
-use super::packing::{Form, KEY_ROLE};
-use super::piece::Piece;
-use crate::audit::verify::{Fault, Finding, quoted};
+use super::{Fault, Finding, quoted};
+use crate::audit::contents::cipher::{ValueKey, key_id};
+use crate::audit::contents::packing::{Form, KEY_ROLE};
+use crate::audit::contents::piece::Piece;
+use crate::audit::evidence::disclosed::DisclosedRecord;
 use crate::entry::tenant::ENCRYPTED_MEDIA_TYPE;
 use crate::entry::{Body, Entry, Subject};
 use crate::format::digest::sha3_256;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::audit::evidence::EvidenceError;
-use crate::audit::evidence::read::{self, ObjectReader};
+use super::EvidenceError;
+use super::read::{self, ObjectReader};
 use crate::entry::{Body, Entry};
 use crate::format::canonical::{Object, Value};
 use crate::format::ids::{RequestId, Seq};

@@ -8,16 +8,12 @@ use candor_ledger::ids::Seq;
 use candor_ledger::verify::Finding;
 use candor_records::view::{Record, Revision};
 
-use super::case::{CaseContents, StatedTexts};
-use super::shown::{ContentCounts, ShownContents};
 use crate::Failure;
 use crate::bundle::Bundle;
 use crate::cases::Selection;
+use crate::contents::{CaseContents, ContentCounts, FURTHER_CALLS, ShownContents, StatedTexts};
 use crate::entries::Entries;
 use crate::judge::judge_cases;
-
-/// Starts the title of a table with the words of calls outside a person's cases.
-pub const FURTHER_CALLS: &str = "Further calls about this person";
 
 impl<'b> Selection<'b> {
     /// Returns a bundle's cases as its page shows them: judged, and with their contents. Only those
