@@ -24,6 +24,7 @@ use crate::env::process::{
     variable,
 };
 use crate::env::real::RealEnv;
+use crate::env::simulated_clock::{self, SimulatedClock};
 use crate::force_new_cluster::{ForceNewClusterError, Survivor};
 use crate::node::NodeError;
 
@@ -240,11 +241,21 @@ pub async fn run_until(
         }
     });
 
+    let key_file = folder.join(keys::LOG_KEY_PATH);
     let env = RealEnv::open(&folder).map_err(|source| ProcessError::Folder {
         path: folder,
         source,
     })?;
     copy_log_keys(&env, &config, &secrets)?;
+
+    let origin = || {
+        let keys = SigningKeys::parse_secret_text(&read_secret_text(&key_file).ok()?).ok()?;
+        Some(keys.key_set().origin().to_owned())
+    };
+    let path = tokens_file.with_file_name(simulated_clock::FILE);
+    let clock = SimulatedClock::open(&path, origin);
+    let clock = clock.map_err(|source| ProcessError::Folder { path, source })?;
+    let env = env.with_simulated_clock(clock);
 
     let running = crate::node::run_with_secrets(env, config, &secrets, tokens, stop, |_| {});
     tokio::select! {

@@ -21,7 +21,7 @@ pub struct Reading {
     pub monotonic: Instant,
     /// See [`Env::uptime`].
     pub uptime: Option<Duration>,
-    /// See [`Env::wall`].
+    /// See [`Env::system_wall`].
     pub wall: Micros,
 }
 
@@ -31,7 +31,7 @@ impl Reading {
         Self {
             uptime: env.uptime(),
             monotonic: env.monotonic(),
-            wall: env.wall(),
+            wall: env.system_wall(),
         }
     }
 

@@ -440,8 +440,9 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
     /// Reads the wall clock for the next stamp, and returns whether that reading may be used.
     fn check_clock(&mut self) -> bool {
         let now = self.env.monotonic();
-        let wall = self.env.wall();
-        self.checked_wall = wall;
+        let wall = self.env.system_wall();
+        // Unless the clock is simulated, this is the very reading that is checked.
+        self.checked_wall = wall.min(self.env.wall());
         self.inputs.readiness.clock.borrow().may_stamp(now, wall)
     }
 

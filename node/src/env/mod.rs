@@ -25,6 +25,8 @@ pub mod real;
 mod real_objects;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
+#[doc(hidden)]
+pub mod simulated_clock;
 mod task;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -57,6 +59,13 @@ pub trait Env: Clone + Send + Sync + 'static {
 
     /// Reads the wall clock, which may be wrong and may jump in either direction.
     fn wall(&self) -> Micros;
+
+    /// Reads the wall clock that is checked for steps and against the peers' clocks. It differs
+    /// from [`Env::wall`] only while a development ledger follows a simulated clock.
+    #[doc(hidden)]
+    fn system_wall(&self) -> Micros {
+        self.wall()
+    }
 
     /// Reads the monotonic clock.
     fn monotonic(&self) -> tokio::time::Instant {

@@ -16,6 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use candor_ledger::time::Micros;
 
+use super::simulated_clock::SimulatedClock;
 use super::{
     DirEntry, Disk, DiskFile, Env, Listener, OpenMode, Stat, SyncCounts, Task, parts, split,
     with_path,
@@ -25,6 +26,7 @@ use super::{
 #[derive(Clone, Debug)]
 pub struct RealEnv {
     disk: RealDisk,
+    simulated_clock: Option<Arc<SimulatedClock>>,
 }
 
 impl RealEnv {
@@ -35,7 +37,13 @@ impl RealEnv {
     pub fn open(root: impl Into<PathBuf>) -> io::Result<Self> {
         Ok(Self {
             disk: RealDisk::open(root)?,
+            simulated_clock: None,
         })
+    }
+
+    pub(crate) fn with_simulated_clock(mut self, clock: Option<SimulatedClock>) -> Self {
+        self.simulated_clock = clock.map(Arc::new);
+        self
     }
 }
 
@@ -45,6 +53,11 @@ impl Env for RealEnv {
     type Listener = RealListener;
 
     fn wall(&self) -> Micros {
+        let lag = self.simulated_clock.as_ref().map_or(0, |clock| clock.lag());
+        Micros(self.system_wall().0.saturating_sub(lag))
+    }
+
+    fn system_wall(&self) -> Micros {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         // A clock before 1970 reads as 1970; the skew check then keeps the node from leading.
         let micros = since.map_or(0, |since| {

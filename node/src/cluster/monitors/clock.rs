@@ -106,14 +106,14 @@ async fn poll_peers<E: Env>(cluster: &Cluster<E>, peers: BTreeSet<u64>, clocks: 
     }
 
     let requests = peers.into_iter().map(|peer| async move {
-        let sent_wall = cluster.env.wall();
+        let sent_wall = cluster.env.system_wall();
         let peer_time = Micros(cluster.peers.clock(peer).await?);
         Some(Sample {
             peer,
             peer_time,
             sent_wall,
             received: cluster.env.monotonic(),
-            received_wall: cluster.env.wall(),
+            received_wall: cluster.env.system_wall(),
         })
     });
 

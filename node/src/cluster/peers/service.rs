@@ -173,7 +173,7 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
         self.member_request(request, |message| &message.session)?;
         let node = &self.sessions.node;
         Ok(Response::new(ClockResponse {
-            wall_us: self.env.wall().0,
+            wall_us: self.env.system_wall().0,
             cannot_lead: !node.can_lead(),
             rules: RULES_NEWEST,
             members: node.members(),
