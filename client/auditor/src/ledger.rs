@@ -27,6 +27,7 @@ use crate::directory::{
 };
 use crate::entries::{Chunk, End, Entries, Next, Opener};
 use crate::expiry::{self, ExpiryAudit};
+use crate::export::is_inside;
 use crate::pages::{self, Cursor};
 use crate::progress::Progress;
 use crate::read::{self, ReadError};
@@ -93,6 +94,12 @@ pub(crate) fn run_with(args: &LedgerArgs, verdict: VerdictArgs, output: Output) 
 
     let mut summary = summary::for_ledger(&report, &outside, age, &expiries.removed);
     summary.warnings.extend(records.warnings());
+    if is_inside(&args.trust.policy, &args.dir) {
+        let warning = "the trust policy is the directory's own, so whoever made it chose the keys: if \
+                       it is not yours, pass your own copy with --trust";
+        summary.warnings.push(warning.to_owned());
+    }
+
     let details = || {
         let compared = index.add_to_text(compared);
         report::ledger_details(&report, &outside, &trust, &compared, &records.to_text())

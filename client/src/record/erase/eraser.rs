@@ -651,7 +651,7 @@ impl<'e> Eraser<'e> {
 
 fn describe_export(entry: &Entry) -> String {
     format!(
-        "{} put contents into a file at {} (entry {}), and no erasure reaches that file",
+        "{} exported contents at {} (entry {}), and no erasure reaches a file made of them",
         escaped(&entry.actor),
         seconds(entry.time),
         entry.seq
