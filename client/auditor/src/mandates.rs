@@ -9,7 +9,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles;
 use candor_ledger::time::Micros;
 use candor_records::mandate::{
-    Answer, Approvals, Finding, Judgement, Rating, judge, rests_on_retraction, retracted_violations,
+    Approvals, Finding, Judgement, Rating, judge, rests_on_retraction, retracted_violations,
 };
 use candor_records::view::Revision;
 use serde_json::{Value, json};
@@ -190,7 +190,7 @@ fn render_text(
     let mut unresolved: Vec<(&Case, &Finding)> = Vec::new();
     for case in cases {
         for finding in &case.judgement.findings {
-            if finding.answer != Answer::Yes {
+            if !finding.is_satisfied() {
                 unresolved.push((case, finding));
             }
         }

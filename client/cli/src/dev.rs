@@ -73,8 +73,7 @@ pub(crate) struct Arguments {
     #[arg(long, conflicts_with = "exit")]
     console: bool,
     /// Load the sample data: a synthetic year of a lender and a support assistant. This is the
-    /// default with --console, unless --no-demo is given. It is loaded once, and never into a
-    /// cluster that has data of your own.
+    /// default with --console, unless --no-demo is given. Only a new cluster can have it.
     #[arg(long)]
     sample_data: bool,
     /// Do not load the sample data.

@@ -18,6 +18,10 @@ use crate::common::error::Usage;
 use crate::common::output::{Output, write_line};
 use crate::common::session::{self, Connection};
 
+mod trial;
+
+use trial::Trial;
+
 #[derive(Subcommand)]
 pub(crate) enum Command {
     Approve(ApproveArgs),
@@ -26,8 +30,10 @@ pub(crate) enum Command {
 
 /// Record the approval of a model version, with its mandate.
 ///
-/// The mandate is validated first, and is permanent. It covers the decisions that occur from now
-/// on. Use the approver's own token: an approval by the actor that makes the decisions counts as a
+/// The mandate is permanent, and covers the decisions that occur from now on. A term that it leaves
+/// out is not required. Try it on recent cases with --dry-run first.
+///
+/// Use the approver's own token: an approval by the actor that makes the decisions counts as a
 /// violation.
 #[derive(Args)]
 #[command(after_help = "\
@@ -45,6 +51,9 @@ pub(crate) struct ApproveArgs {
     /// The digest of the approved weights. Decisions must state it as `model_checksum`.
     #[arg(long, value_name = "DIGEST")]
     artifact: Option<String>,
+    /// Only show how the terms would have judged recent cases, and whether your approval would count.
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     connection: Connection,
 }
@@ -151,13 +160,43 @@ fn approve(args: &ApproveArgs, output: Output) -> anyhow::Result<ExitCode> {
         return Err(Usage(problem.to_owned()).into());
     }
 
-    let recorded = session::block_on(async {
+    session::block_on(async {
         let client = args.connection.client()?;
-        Ok(client.add_record(record, ChangeOptions::default()).await?)
-    })?;
-    output.print(recorded_json(&recorded), || {
-        let subject = candor_records::names::display_subject(&recorded.entry.subject);
-        format!("approved   {subject}\n{}", recorded_text(&recorded))
+        let trial = Box::pin(Trial::run(
+            &client,
+            &record.subject,
+            terms,
+            args.artifact.clone(),
+        ))
+        .await;
+        if args.dry_run {
+            let trial = trial?;
+            return output.print(trial.to_json(), || {
+                format!("{}\nNothing was recorded.", trial.lines().join("\n"))
+            });
+        }
+
+        // A token that may only append can still approve.
+        let is_void = match &trial {
+            Ok(trial) => {
+                trial.print_notes();
+                trial.is_void
+            }
+            Err(error) => {
+                eprintln!("note: cannot tell whether this approval counts: {error:#}");
+                false
+            }
+        };
+        let recorded = client.add_record(record, ChangeOptions::default()).await?;
+        output.print(recorded_json(&recorded), || {
+            let subject = candor_records::names::display_subject(&recorded.entry.subject);
+            let result = if is_void {
+                format!("recorded   {subject}, but NOT approved")
+            } else {
+                format!("approved   {subject}")
+            };
+            format!("{result}\n{}", recorded_text(&recorded))
+        })
     })
 }
 

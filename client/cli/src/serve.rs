@@ -43,6 +43,10 @@ pub(crate) struct Arguments {
     /// Back up the records continuously to this directory or bucket.
     #[arg(long, value_name = "LOCATION")]
     backup: Option<String>,
+    /// For a directory of release 0.3.0: from now on, the console's link signs in the administrator,
+    /// and not the programs' actor `owner`. New directories do that anyway.
+    #[arg(long)]
+    as_administrator: bool,
     /// Serve only the programs that have the directory open, and exit after the last. SDKs pass this.
     #[arg(long, hide = true, conflicts_with_all = ["upstream", "listen", "backup"])]
     on_demand: bool,
@@ -60,6 +64,7 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
     options.upstream = arguments.upstream;
     options.listen = arguments.listen;
     options.backup = arguments.backup;
+    options.as_administrator = arguments.as_administrator;
 
     start_log_at(LOG_FILTER);
     let on_start = |started| {

@@ -129,6 +129,9 @@ pub(crate) enum Command {
         /// Print a link that signs in with the token from `client.toml`.
         #[arg(long)]
         link: bool,
+        /// Let that link sign in the administrator with this token, if it may read the records.
+        #[arg(long, hide = true, requires = "link")]
+        link_token_file: Option<PathBuf>,
         /// Exit when standard input closes, so that the console cannot outlive `candor serve`.
         #[arg(long, hide = true)]
         exit_with_stdin: bool,

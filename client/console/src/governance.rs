@@ -173,12 +173,12 @@ pub(crate) fn findings_table(rows: &[(String, Finding)]) -> anyhow::Result<Recor
     ])?)
 }
 
-/// Replaces "as stated afterwards" and "inconclusive" in a column by "not evidenced", for readers of
-/// JSON, who know three answers. The row's reason tells them apart.
+/// Replaces each further rating in a column by "not evidenced", for readers of JSON, who know three
+/// answers. The row's reason tells them apart.
 pub(crate) fn with_three_answers(rows: &RecordBatch, column: &str) -> anyhow::Result<RecordBatch> {
     let stated = Rating::AsStated;
     let plain = |name| {
-        if name == stated.name() || name == INCONCLUSIVE {
+        if [stated.name(), Rating::NotRequired.name(), INCONCLUSIVE].contains(&name) {
             stated.answer().name()
         } else {
             name
@@ -224,12 +224,12 @@ impl AnswerSet {
 
     /// Returns every pair of a question and an answer, in the order of their bits.
     fn all() -> impl Iterator<Item = (Option<Question>, Rating)> {
-        Self::questions().flat_map(|question| Rating::ALL.map(|answer| (question, answer)))
+        Self::questions().flat_map(|question| Rating::OF_QUESTIONS.map(|answer| (question, answer)))
     }
 
     fn bit(question: Option<Question>, answer: Rating) -> u32 {
         let position = Self::all().position(|key| key == (question, answer));
-        1 << position.expect("invariant: `ALL` lists every question and rating")
+        1 << position.expect("invariant: `all` lists every question and rating")
     }
 
     fn has(self, question: Option<Question>, answer: Rating) -> bool {
@@ -250,6 +250,10 @@ impl Tally {
 
     pub(crate) fn count(&self, question: Option<Question>, answer: Rating) -> u64 {
         self.0.get(&(question, answer)).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn has_cases(&self) -> bool {
+        self.0.values().any(|cases| *cases > 0)
     }
 
     /// Returns the counts as the table `verdicts`.

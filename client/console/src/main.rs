@@ -21,7 +21,7 @@ use anyhow::{Context as _, bail};
 use candor_client::{Client, find_config};
 use candor_ledger::time::Micros;
 use candor_records::findings::Kind;
-use candor_records::mandate::{Answer, Finding};
+use candor_records::mandate::Finding;
 use clap::Parser as _;
 use datafusion::arrow::array::RecordBatch;
 
@@ -30,6 +30,8 @@ mod bucket;
 mod counts;
 mod findings;
 mod governance;
+#[cfg(test)]
+mod honest_year;
 mod inventory;
 mod listener;
 mod log;
@@ -43,6 +45,7 @@ mod reports;
 mod retention;
 mod settings;
 mod sql;
+mod task_log;
 #[cfg(test)]
 mod testing;
 mod totals;
@@ -224,6 +227,7 @@ async fn run_with_replica(arguments: Arguments) -> anyhow::Result<()> {
         Command::Serve {
             listen,
             link,
+            link_token_file,
             oidc,
             base_path,
             outside,
@@ -242,7 +246,7 @@ async fn run_with_replica(arguments: Arguments) -> anyhow::Result<()> {
                 base_path: base_path.unwrap_or_default(),
                 outside,
             };
-            web::serve(options, listener, link).await
+            web::serve(options, listener, link, link_token_file).await
         }
     }
 }
@@ -489,7 +493,7 @@ async fn run_analysis(
             format,
         } => {
             let judge = Judge::load(&snapshot, folder)?;
-            let accept = |finding: &Finding| all || finding.answer != Answer::Yes;
+            let accept = |finding: &Finding| all || !finding.is_satisfied();
             filter.resolve(client).await?;
             let backdated = filter.backdated(&tables, &judge).await?;
             if let Some(warning) = reports::backdated::warning(&backdated) {

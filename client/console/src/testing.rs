@@ -15,6 +15,7 @@ use candor_ledger::rules::{
     AddRecord, Admin, Change, EraseValue, Item, Operation, Outcome, RULES_V2, Request, Stamp,
     decide_with, log,
 };
+use candor_ledger::time::Micros;
 use candor_records::parse_subject;
 use candor_test_support::mock::{self, Keys, MockCluster, Shared, TENANT, lock};
 use candor_test_support::sample::request_id;
@@ -172,6 +173,10 @@ impl Ledger {
 
     pub(crate) fn advance(&self, by: Duration) {
         lock(&self.cluster).advance(by);
+    }
+
+    pub(crate) fn now(&self) -> Micros {
+        lock(&self.cluster).now
     }
 
     /// Returns the position of the next entry.

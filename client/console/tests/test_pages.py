@@ -295,7 +295,7 @@ class Pages(BrowserTest):
         page.get_by_label("Person").fill("anna")
         page.get_by_label("GDPR").check()
         with page.expect_download() as download:
-            page.get_by_role("button", name="Generate report").click()
+            page.get_by_role("button", name="Only download it").click()
         for text in (self.case, "Article 15(1)(h)"):
             self.assertIn(text, Path(download.value.path()).read_text())
 

@@ -8,21 +8,18 @@ import contextlib
 import json
 import os
 import re
-import signal
-import subprocess
-import threading
 import unittest
 import zlib
-from http.server import ThreadingHTTPServer
 from pathlib import Path
 
 import candor
 from cryptography.hazmat.primitives.ciphers.aead import AESSIV
 from cryptography.hazmat.primitives.hashes import SHA3_256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDFExpand
+from one_machine import OneMachine
 from openai import OpenAI
-from shop import INSTRUCTIONS, Model
-from support import CANDOR, BrowserTest, free_port, press, run, text, wait_until
+from shop import INSTRUCTIONS
+from support import CANDOR, press, run, text, wait_until
 
 ANN = "ann@example.com"
 SAID = [
@@ -54,30 +51,7 @@ def unpack(page):
     return b"\n".join(parts).decode(errors="replace")
 
 
-class Recipient(BrowserTest):
-    def setUp(self):
-        # The Python package looks for the program there.
-        os.environ["PATH"] = f"{Path(CANDOR).absolute().parent}{os.pathsep}{os.environ['PATH']}"
-        model = self.enterContext(ThreadingHTTPServer(("127.0.0.1", 0), Model))
-        threading.Thread(target=model.serve_forever, daemon=True).start()
-        self.addCleanup(model.shutdown)
-
-        self.ledger = self.folder / "ledger"
-        self.gateway = f"127.0.0.1:{free_port()}"
-        log = self.folder / "serve.log"
-        command = [CANDOR, "serve", self.ledger, "--listen", self.gateway]
-        command += ["--upstream", f"http://127.0.0.1:{model.server_port}/v1"]
-        with log.open("w") as output:
-            server = self.enterContext(subprocess.Popen(command, stdout=output, stderr=output))
-        self.addCleanup(server.send_signal, signal.SIGINT)
-
-        ready = re.compile(r"(http://[^/]*)(/sign-in\S+)\s[\s\S]*ready")
-        wait_until(lambda: server.poll() is not None or ready.search(log.read_text()))
-        self.assertIsNone(server.poll(), log.read_text())
-        self.url, link = ready.search(log.read_text()).groups()
-        self.signed_in = self.context()
-        self.signed_in.request.get(self.url + link, max_redirects=0)
-
+class Recipient(OneMachine):
     def converse(self, customer, turns):
         headers = {"x-candor-person": customer, "x-session-id": f"chat-of-{customer}"}
         url = f"http://{self.gateway}/v1"
@@ -104,12 +78,6 @@ class Recipient(BrowserTest):
         press(page, "Search contents")
         page.locator("#hits").wait_for()
         return page.locator("#hits li a").count()
-
-    def download(self, page, link, name):
-        with page.expect_download() as download:
-            page.get_by_role("link", name=link).click()
-        download.value.save_as(self.folder / name)
-        return self.folder / name
 
     def verify_in_browser(self, file, policy, outcome):
         """Returns the verifier's page, in a browser that has no session and no network."""
@@ -162,7 +130,7 @@ class Recipient(BrowserTest):
         page.goto(f"{self.url}/reports")
         page.get_by_label("Person (name").fill(ANN)
         page.get_by_label("Contents such as").check()
-        press(page, "Check it as the recipient")
+        press(page, "Generate and check the report")
         self.assertIn("some texts are shown without proof", text(page))
         report = self.download(page, "Download the report", "ann.html")
 

@@ -25,7 +25,7 @@ from pathlib import Path
 
 import duckdb
 import generated_cases
-from support import AS_GIVEN, CANDOR, CONSOLE, TIMEOUT_S, free_port, run, serve, stdout_of, wait_for
+from support import AS_GIVEN, CANDOR, CONSOLE, TIMEOUT_S, dated, free_port, run, serve, stdout_of, wait_for
 
 MANDATE = {
     "category": "loan",
@@ -142,7 +142,7 @@ class TenantTest(unittest.TestCase):
     @classmethod
     def add(cls, records: list[dict], config: list[str]) -> str:
         """Imports records, and returns the command's output."""
-        lines = "".join(json.dumps(record) + "\n" for record in records)
+        lines = "".join(json.dumps(dated(record)) + "\n" for record in records)
         return run(
             CANDOR, "record", "import", cls.write("records.jsonl", lines), *AS_GIVEN, *config
         )

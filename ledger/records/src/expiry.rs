@@ -15,10 +15,8 @@ use candor_ledger::time::Micros;
 
 use crate::mandate::{Approvals, Rating, judge_under, retracted_violations_under};
 use crate::schema::{RecordKind, field};
-use crate::settings::{self, Approvers, Settings};
+use crate::settings::{self, Approvers, Section, Settings};
 use crate::view::{Record, Revision};
-
-const REVISION: Revision = Revision::V3;
 
 /// An expired case gets no further record, so what is still due counts as missed.
 const END_OF_TIME: Micros = Micros(u64::MAX);
@@ -42,14 +40,16 @@ pub fn count<'c, 'e>(
     first_list: Seq,
     expiring: impl IntoIterator<Item = &'e Entry>,
 ) -> Vec<Count> {
-    let mut approvals = Approvals::under(REVISION);
+    let earlier: Vec<_> = context
+        .into_iter()
+        .filter(|entry| entry.seq < first_list)
+        .collect();
+    let settings = Settings::of(earlier.iter().copied());
+    let mut approvals = Approvals::under(revision(&settings));
     approvals.prefer_roles();
-    let mut settings = Settings::default();
-    for entry in context {
-        if entry.seq < first_list {
-            approvals.add(entry);
-            settings.add(entry);
-        }
+    approvals.set_former_approvers(settings.former_approvers());
+    for entry in earlier {
+        approvals.add(entry);
     }
     let approvers: Approvers = settings.get().ok().flatten().unwrap_or_default();
 
@@ -64,7 +64,7 @@ pub fn count<'c, 'e>(
         let (origin, mut verdict) = match subject {
             Subject::Fingerprint(_) => (result_origin(&entries), CACHED),
             _ => (
-                case_origin(&entries),
+                case_origin(approvals.revision(), &entries),
                 case_verdict(&entries, &approvals, &approvers.actors),
             ),
         };
@@ -91,17 +91,36 @@ pub fn count<'c, 'e>(
         .collect()
 }
 
+/// Returns the rules by which a tenant's cases are counted. A checker of release 0.3.0 knows only
+/// revision 3, so an upgraded tenant keeps that until it records a section which that release lacks.
+fn revision(settings: &Settings) -> Revision {
+    match settings.version(Section::Safeguards) {
+        Some(_) => Revision::V4,
+        None => Revision::V3,
+    }
+}
+
 /// Returns the model and the time of a case's last decision, or else of its first model call, or else
 /// of its first record. A later event gives the time instead, so that reports on later periods can
 /// rule the case out.
-fn case_origin(entries: &[&Entry]) -> Option<(Option<String>, Micros)> {
+///
+/// A case that used several models has none, because it may belong to the report on each.
+fn case_origin(revision: Revision, entries: &[&Entry]) -> Option<(Option<String>, Micros)> {
     let records = || entries.iter().copied().filter_map(Record::of);
     let record = records()
         .rfind(|record| record.is_a(RecordKind::Decision))
         .or_else(|| records().find(|record| record.is_model_use()))
         .or_else(|| records().next())?;
 
-    let model = record.get(field::MODEL).map(str::to_owned);
+    let model = record.get(field::MODEL);
+    let is_shared = records()
+        .filter(|record| record.is_model_use())
+        .filter_map(|record| record.get(field::MODEL))
+        .any(|other| Some(other) != model);
+    let model = model
+        .filter(|_| revision < Revision::V4 || !is_shared)
+        .map(str::to_owned);
+
     let events = entries.iter().copied().filter_map(Event::of);
     let time = events
         .map(|event| event.time)
@@ -118,13 +137,14 @@ fn result_origin(entries: &[&Entry]) -> Option<(Option<String>, Micros)> {
 }
 
 fn case_verdict(case: &[&Entry], approvals: &Approvals, approvers: &[String]) -> &'static str {
-    let judgement = judge_under(REVISION, case, approvals, approvers, END_OF_TIME);
+    let revision = approvals.revision();
+    let judgement = judge_under(revision, case, approvals, approvers, END_OF_TIME);
     if !judgement.findings.is_empty() {
         return judgement.rating().name();
     }
 
     // A retraction is its writer's statement, so it does not make a violation vanish.
-    if retracted_violations_under(REVISION, case, approvals, approvers, END_OF_TIME).is_empty() {
+    if retracted_violations_under(revision, case, approvals, approvers, END_OF_TIME).is_empty() {
         UNJUDGED
     } else {
         Rating::AsStated.name()

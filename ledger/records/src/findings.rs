@@ -1,8 +1,8 @@
 //! The life of a finding, as the ledger records it: its owner, its notes, and how it was closed.
 //!
-//! A finding itself is derived from the entries, like a verdict. Only what people do about it is
+//! A finding itself is derived from the entries, like a verdict. What people do about it is
 //! recorded, in records of the kind [`KIND`]. They are stored under the finding's case or model
-//! version, or else under [`DECISION`]. No verdict depends on them.
+//! version, or else under [`DECISION`]. No case's verdict depends on them.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -31,6 +31,10 @@ pub const DECISION: &str = "console-findings";
 /// The role of the erasable content that holds a step's note.
 pub const NOTE_ROLE: &str = "note";
 
+/// The start of the basis of [`Action::Raise`]. A digest of the analysis follows.
+#[doc(hidden)]
+pub const FAILED_PREFIX: &str = "failed-";
+
 /// The cause of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -51,7 +55,7 @@ pub enum Kind {
     Drift,
 }
 
-/// A change that a person makes to a finding.
+/// A change of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Action {
@@ -65,6 +69,9 @@ pub enum Action {
     Accept,
     /// Opens it again.
     Reopen,
+    /// States that a test has failed, so that its finding outlasts the analysis and the data.
+    /// It is stored as a note, which needs no role, with a basis that starts with [`FAILED_PREFIX`].
+    Raise,
 }
 
 /// The way in which a finding was resolved. Unlike the note, it is permanent.
@@ -184,7 +191,7 @@ impl Action {
     pub fn name(self) -> &'static str {
         match self {
             Self::Assign => "assign",
-            Self::Note => "note",
+            Self::Note | Self::Raise => "note",
             Self::Resolve => "resolve",
             Self::Accept => "accept",
             Self::Reopen => "reopen",
@@ -233,14 +240,20 @@ impl Step {
     pub fn of(entry: &Entry) -> Option<Self> {
         let record = Record::of(entry).filter(|record| record.is_a(RecordKind::FindingStep))?;
         let text = |field: Field<Text>| record.get(field).map(str::to_owned);
+        let basis = text(field::BASIS).unwrap_or_default();
+        let action = match Action::named(record.get(field::FINDING_STEP)?)? {
+            Action::Note if basis.starts_with(FAILED_PREFIX) => Action::Raise,
+            action => action,
+        };
+
         Some(Self {
             seq: entry.seq,
             time: entry.time,
             actor: entry.actor.clone(),
             finding: text(field::FINDING)?,
             kind: Kind::named(record.get(field::FINDING_KIND)?)?,
-            action: Action::named(record.get(field::FINDING_STEP)?)?,
-            basis: text(field::BASIS).unwrap_or_default(),
+            action,
+            basis,
             owner: text(field::ASSIGNEE),
             remedy: record.get(field::REMEDY).and_then(Remedy::named),
             summary: text(field::SUMMARY),
@@ -267,7 +280,7 @@ impl<'s> FindingState<'s> {
         for step in steps {
             match step.action {
                 Action::Assign => state.owner = step.owner.as_deref(),
-                Action::Note => {}
+                Action::Note | Action::Raise => {}
                 Action::Reopen => {
                     state.closed_by = None;
                     state.outdated = None;
@@ -322,6 +335,7 @@ impl fmt::Display for Step {
             (Action::Note, ..) => f.write_str("added a note to the finding"),
             (Action::Resolve, _, Some(remedy)) => write!(f, "resolved the finding: {remedy}"),
             (Action::Resolve, _, None) => f.write_str("resolved the finding"),
+            (Action::Raise, ..) => f.write_str("recorded the failed test"),
             (Action::Accept, ..) => f.write_str("accepted the risk"),
             (Action::Reopen, ..) => f.write_str("reopened the finding"),
         }

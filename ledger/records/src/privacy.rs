@@ -15,6 +15,7 @@ use crate::fields::{FieldType, snake_case};
 pub use crate::names::encode_name;
 use crate::names::{self, ACCOUNTABLE};
 use crate::personal::{is_personal_name, is_personal_text, is_personal_value};
+use crate::schema::field;
 use crate::turn;
 
 mod added;
@@ -197,6 +198,8 @@ impl PrivacyPolicy {
         let is_permanent = match (name, field_type) {
             _ if storage == Storage::Pseudonym => true,
             _ if turn::is_link_field(kind, name, value) => true,
+            _ if name == field::CANDOR_SCHEMA.name() && value.is_boolean() => true,
+            _ if name == field::CANDOR_SEEN.name() && value.is_u64() => true,
             _ if Marks::is_field(name, value, |id| is_identifier(id) && !is_personal_text(id)) => {
                 true
             }

@@ -84,6 +84,11 @@ pub fn is_imported(record: Record<'_>) -> bool {
     record.get(field::SOURCE_ID).is_some() && !record.has(field::CAPTURE)
 }
 
+/// Returns whether an import added a record without a time, so that its event may be of any age.
+pub(crate) fn is_undated_import(record: Record<'_>) -> bool {
+    is_imported(record) && record.get(field::OCCURRED).is_none()
+}
+
 /// Returns whether an entry is an imported record about a decision. Nothing else can be retracted:
 /// no record of a gateway or an SDK, no legal hold, and no event of a model.
 pub fn is_retractable(entry: &Entry) -> bool {

@@ -9,7 +9,7 @@ use candor_ledger::time::Micros;
 
 use crate::names;
 pub use crate::schema::value_at;
-use crate::schema::{Field, FieldType, RecordKind, field};
+use crate::schema::{Field, FieldType, RecordKind, Status, field};
 
 /// A record is late if the ledger received it more than this long after its event.
 pub(crate) const LATE_HOURS: u32 = 24;
@@ -29,7 +29,8 @@ pub enum Revision {
     /// That of release 0.3.0. Labels compare by value, names read as typed, and a review that only a
     /// decision states is shown as such.
     V3,
-    /// The current one. Contents are proved, and an erased one names the entry of its erasure.
+    /// The current one. Contents are proved. A term that nobody stated is not required, an attempt
+    /// that no model answered is not judged, and an outcome must agree with its review.
     #[default]
     V4,
 }
@@ -76,6 +77,34 @@ impl<'e> Record<'e> {
     /// Returns whether the record is a decision or a model call.
     pub fn is_model_use(self) -> bool {
         self.is_a(RecordKind::Decision) || self.is_a(RecordKind::Inference)
+    }
+
+    /// Returns whether the record is a model call that failed before any model answered, such as
+    /// one that hit a rate limit. Any trace of an answer outweighs the status that it states.
+    #[doc(hidden)]
+    pub fn is_unanswered(self) -> bool {
+        let has_failed = matches!(
+            self.get(field::STATUS),
+            Some(Status::Error | Status::Timeout)
+        );
+        if !has_failed || !self.is_a(RecordKind::Inference) {
+            return false;
+        }
+
+        // The body of an HTTP error is recorded like an answer.
+        let has_output = match self.get(field::HTTP_STATUS) {
+            Some(status) => status < 400,
+            None => self.has(field::OUTPUT_HASH) || self.body.content.contains_key("answer"),
+        };
+        let traces = [
+            field::FINISH_REASONS.raw(),
+            field::OBSERVED_MODEL.raw(),
+            field::PREDICTION.raw(),
+            field::REQUESTED_TOOLS.raw(),
+        ];
+        !has_output
+            && !traces.into_iter().any(|trace| self.has(trace))
+            && self.get(field::TOKENS_OUTPUT).unwrap_or(0) == 0
     }
 
     /// Returns a permanent field, unless it is absent or does not fit its type.

@@ -67,6 +67,10 @@ pub struct Bundle {
     pub(crate) contents: Vec<PackedRecord>,
     /// The actors whose approvals count. `None` if the producer has no such list.
     pub approvers: Option<BTreeSet<String>>,
+    /// From layout 4 on, the earlier such lists, each with the entry that replaced it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[doc(hidden)]
+    pub former_approvers: Vec<(u64, Option<BTreeSet<String>>)>,
     /// The parts that were left out on purpose.
     pub withheld: Withheld,
     /// The parts that rest on the producer's word.
@@ -325,6 +329,7 @@ impl Bundle {
             expiries: Vec::new(),
             contents: Vec::new(),
             approvers: None,
+            former_approvers: Vec::new(),
             withheld: Withheld::default(),
             unverified: Unverified::default(),
         }
@@ -367,7 +372,9 @@ impl Bundle {
             return !self.unverified.transcripts.is_empty();
         }
 
-        let needs_layout_4 = !self.contents.is_empty() || !self.unverified.turns.is_empty();
+        let needs_layout_4 = !self.contents.is_empty()
+            || !self.unverified.turns.is_empty()
+            || !self.former_approvers.is_empty();
         needs_layout_4 || (self.revision() < Revision::V3 && self.needs_layout_3())
     }
 

@@ -144,7 +144,7 @@ impl<'b> Selection<'b> {
         };
         let expiries = selection.own_entries();
         let expiries = expiries.filter(|entry| selection.is_about_expiry(entry));
-        selection.expired = Expired::of(&bundle.scope, expiries);
+        selection.expired = Expired::under(bundle.revision(), &bundle.scope, expiries);
 
         let mut cases: BTreeMap<&str, Case<'_>> = BTreeMap::new();
         for entry in selection.own_entries() {
@@ -246,6 +246,10 @@ impl<'b> Selection<'b> {
     pub(crate) fn approvals(&self, revision: Revision) -> Approvals {
         let mut approvals = Approvals::under(revision);
         approvals.prefer_roles();
+        let former = self.bundle.former_approvers.iter();
+        let former = former.map(|(until, actors)| (Seq(*until), approver_list(actors.as_ref())));
+        approvals.set_former_approvers(former.collect());
+
         for entry in self.lifecycles.values().flatten().chain(&self.roles) {
             approvals.add(entry);
         }
@@ -284,6 +288,9 @@ impl<'b> Selection<'b> {
         };
 
         let mut actors: BTreeSet<_> = self.bundle.approvers.iter().flatten().collect();
+        for (_, former) in &self.bundle.former_approvers {
+            actors.extend(former.iter().flatten());
+        }
         for entry in self.lifecycles.values().flatten().copied() {
             if is_approval(entry) && granted.holds(&entry.actor, Role::Approve, entry.seq) {
                 actors.insert(&entry.actor);
@@ -511,6 +518,17 @@ impl<'b> Case<'b> {
         }
     }
 
+    /// Returns whether its only events are attempts that no model answered.
+    pub(crate) fn is_unanswered(&self) -> bool {
+        let mut events = self
+            .records()
+            .filter(|record| Event::of(record.entry).is_some())
+            .peekable();
+        self.revision >= Revision::V4
+            && events.peek().is_some()
+            && events.all(Record::is_unanswered)
+    }
+
     fn newest_first_key(&self) -> Reverse<(Option<Micros>, Option<Seq>)> {
         let decided = self.decisions().map(Record::occurred).max();
         Reverse((decided, self.entries.last().map(|entry| entry.seq)))
@@ -519,6 +537,14 @@ impl<'b> Case<'b> {
     pub(crate) fn models(&self) -> impl Iterator<Item = ModelName> {
         self.records()
             .flat_map(|record| ModelName::spellings(record, self.revision))
+    }
+}
+
+/// A list from which no actor is left must not read as no list. No actor has the name "".
+pub(crate) fn approver_list(actors: Option<&BTreeSet<String>>) -> Vec<String> {
+    match actors {
+        Some(actors) => actors.iter().cloned().chain([String::new()]).collect(),
+        None => Vec::new(),
     }
 }
 

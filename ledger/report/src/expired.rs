@@ -11,9 +11,11 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::expiry::{self, CACHED, Count, ExpiryRecord, REQUESTS, Totals, VIOLATION};
 use candor_ledger::time::Micros;
 use candor_records::mandate::Rating;
+use candor_records::view::Revision;
 use serde_json::{Value, json};
 
 use crate::scope::Scope;
+use crate::strays::model_key;
 
 /// The expiries that bear on a report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,6 +56,14 @@ impl Expired {
     /// Sums up a tenant's declarations and removals, which ascend. It needs the newest removal, and
     /// all from [`Expired::declared_since`] on. Returns `None` if nothing has expired.
     pub fn of<'e>(scope: &Scope, entries: impl IntoIterator<Item = &'e Entry>) -> Option<Self> {
+        Self::under(Revision::default(), scope, entries)
+    }
+
+    pub(crate) fn under<'e>(
+        revision: Revision,
+        scope: &Scope,
+        entries: impl IntoIterator<Item = &'e Entry>,
+    ) -> Option<Self> {
         let period = scope.period()?;
         let mut expired = Self {
             is_period: scope.is_period(),
@@ -69,7 +79,9 @@ impl Expired {
                 Some(ExpiryRecord::Removal(removal)) => {
                     expired.totals = removal.totals;
                     for count in declared.remove(&removal.declaration).unwrap_or_default() {
-                        expired.add(&count, scope, &period);
+                        if revision < Revision::V4 || !is_of_other_model(&count, scope) {
+                            expired.add(&count, scope, &period);
+                        }
                     }
                 }
                 _ => {}
@@ -157,6 +169,13 @@ impl Expired {
             "tenant": expired_json(self.totals),
         })
     }
+}
+
+/// A case may belong to the scope if it is counted under another spelling, or under no model, as
+/// one with several models is.
+fn is_of_other_model(count: &Count, scope: &Scope) -> bool {
+    let is_other = |model: &String| model_key(model) != model_key(&count.model);
+    !count.model.is_empty() && scope.model.as_ref().is_some_and(is_other)
 }
 
 /// Returns everything that has expired of a tenant, as the JSON output of commands has it.

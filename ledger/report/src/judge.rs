@@ -7,18 +7,14 @@ use candor_records::mandate::{
 };
 use candor_records::view::Revision;
 
-use crate::cases::{Case, ModelName, Selection};
+use crate::cases::{Case, ModelName, Selection, approver_list};
 use crate::completeness;
 
 /// Judges every case, with the same function as the console and `candor-audit mandates`.
 pub(crate) fn judge_cases(mut selection: Selection<'_>, revision: Revision) -> Selection<'_> {
     let approvals = selection.approvals(revision);
 
-    // A list from which no actor is left must not read as no list. No actor has the name "".
-    let approvers: Vec<_> = match &selection.bundle.approvers {
-        Some(actors) => actors.iter().cloned().chain([String::new()]).collect(),
-        None => Vec::new(),
-    };
+    let approvers = approver_list(selection.bundle.approvers.as_ref());
 
     let withheld = &selection.bundle.withheld;
     let models = withheld

@@ -584,9 +584,14 @@ fn endings(current: &Selection<'_>) -> Vec<Ending> {
         .collect()
 }
 
-fn answers(case: &Case<'_>) -> Option<[Rating; Question::ALL.len()]> {
+fn answers(case: &Case<'_>) -> Option<(Rating, [Rating; Question::ALL.len()])> {
     let judgement = case.judgement.as_ref()?;
-    Some(Question::ALL.map(|question| judgement.rating_of(question)))
+    // Earlier layouts have no name for "not required". Where that matters, the whole verdict differs.
+    let answers = Question::ALL.map(|question| match judgement.rating_of(question) {
+        Rating::NotRequired => Rating::NotEvidenced,
+        rating => rating,
+    });
+    Some((judgement.rating(), answers))
 }
 
 /// Returns the report's claims with their verdicts. `current` is judged by today's rules.

@@ -325,11 +325,6 @@ impl FileCheck {
 
         // Its owner has no other copy of the policy, and wants to know whether the data is intact.
         if kind == Kind::Ledger && is_served(self.path()) {
-            if self.request.args.trust.configured.is_none() {
-                eprintln!(
-                    "note: trusting the directory's own policy; if the directory is not yours, pass your own copy"
-                );
-            }
             return Ok(None);
         }
 

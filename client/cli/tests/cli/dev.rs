@@ -494,7 +494,7 @@ fn sample_records(folder: &Path) -> Vec<String> {
     not(feature = "slow-tests"),
     ignore = "slow: enable the feature slow-tests"
 )]
-fn the_sample_survives_a_kill_has_one_violation_and_spares_a_cluster_in_use() {
+fn the_sample_survives_a_kill_is_governed_and_spares_a_cluster_in_use() {
     let temp_dir = tempfile::tempdir().unwrap();
     let folder = temp_dir.path();
     let base_port = free_ports(9);
@@ -519,23 +519,18 @@ fn the_sample_survives_a_kill_has_one_violation_and_spares_a_cluster_in_use() {
     );
     candor("export --out export");
 
-    let audit =
-        candor("audit mandates export --trust .candor-dev/policy --approver synthetic-model-risk");
-    assert!(audit.contains("not evidenced, 1 no"), "{audit}");
-
-    // Only the loans that were decided during the load are governed at the time.
-    let (_, counts) = audit.split_once(" cases: 20 yes, ").expect(&audit);
-    let (stated, _) = counts.split_once(" as stated afterwards").unwrap();
-    assert!(stated.parse::<u32>().unwrap() > 2_500, "{audit}");
-    assert!(audit.contains("synthetic-loan-2500"), "{audit}");
+    let audit = candor("audit mandates export --trust .candor-dev/policy");
+    assert!(
+        audit.contains("yes, 0 as stated afterwards, 0 not evidenced, 0 no"),
+        "{audit}"
+    );
 
     let added = candor("record add mine --field model=mine");
     stop(serving, Signal::INT, folder);
 
-    // As after an interruption, with a record of the user's own since then.
-    let state = read(folder, ".candor-dev/sample.json").replace("true", "false");
-    fs::write(folder.join(".candor-dev/sample.json"), state).unwrap();
+    // As in a cluster that began without the sample.
+    fs::remove_file(folder.join(".candor-dev/sample.json")).unwrap();
     let _serving = start_with_sample(folder, &port, "serving;");
-    assert!(read(folder, "err").contains("data of your own"), "{added}");
+    assert!(read(folder, "err").contains("not loaded"), "{added}");
     assert_eq!(sample_records(folder).len(), count);
 }

@@ -154,7 +154,7 @@ fn closing_steps(
     Ok(drafts)
 }
 
-async fn current_findings(
+pub(crate) async fn current_findings(
     replica: &Replica,
     engine: &Engine,
     folder: &Path,

@@ -1,13 +1,17 @@
 //! Turns drift, fairness and the numbering of records into findings.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
+use candor_client::Client;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
-use candor_records::findings::Kind;
-use candor_records::mandate::Rating;
+use candor_records::findings::{FindingState, Kind};
+use candor_records::mandate::{Approvals, Rating};
 use tokio::task::block_in_place;
 
+use super::failed_tests::FailedTests;
+use super::steps;
 use super::store::Facts;
 use crate::monitoring::saved::{AnalysisResult, SavedAnalysis};
 use crate::monitoring::{Parity, Selection, drift};
@@ -55,10 +59,11 @@ pub(crate) fn collect_measurements(
     selection: &Selection,
 ) -> anyhow::Result<Vec<Measurement>> {
     let mut tests = drift(snapshot, selection)?;
-    for saved in SavedAnalysis::read_all(folder)? {
+    let recorded = FailedTests::read(snapshot)?;
+    for saved in SavedAnalysis::in_force(&snapshot.settings, folder)? {
         let results = saved
             .stored(snapshot)
-            .map(|stored| fairness(&saved, &stored));
+            .map(|stored| current_fairness(&saved, &stored, &recorded));
         for test in results.unwrap_or_default() {
             let model = test.facts.model.as_deref().unwrap_or_default();
             if selection.covers(model, test.facts.month.as_deref())? {
@@ -97,7 +102,10 @@ pub(crate) fn drift_id(row: &drift::DriftRow) -> String {
 /// Tests each field of the selected model versions for drift, by month and over the period.
 pub(super) fn drift(snapshot: &Snapshot, selection: &Selection) -> anyhow::Result<Vec<TestResult>> {
     let rows = drift::compare(snapshot, selection)?;
-    let telling = rows.iter().filter(|row| !row.is_redundant);
+    // Without a reference, nobody has asked for the test.
+    let telling = rows
+        .iter()
+        .filter(|row| !row.is_redundant && row.series.field.is_some());
     let results = telling.map(|row| TestResult {
         facts: drift_facts(row),
         outcome: match row.drifted {
@@ -134,9 +142,6 @@ fn drift_facts(row: &drift::DriftRow) -> Facts {
         ),
         (_, None) => {
             format!("{when}, {name} stayed close to the evaluation data (PSI {psi:.2}).")
-        }
-        (_, Some(reason)) if field.is_empty() => {
-            format!("{when}, drift is not evidenced: {reason}.")
         }
         (_, Some(reason)) => format!("{when}, drift of {name} is not evidenced: {reason}."),
     };
@@ -175,8 +180,44 @@ pub(crate) fn is_analysis_finding(
         .any(|test| test.facts.id == id)
 }
 
+/// Like [`fairness`], without the results that must not replace a recorded failure: those that lack
+/// data, and those of another analysis that has taken the same name.
+pub(super) fn current_fairness(
+    saved: &SavedAnalysis,
+    stored: &AnalysisResult,
+    recorded: &FailedTests,
+) -> Vec<TestResult> {
+    let mut tests = fairness(saved, stored);
+    let digest = saved.digest();
+    tests.retain(
+        |test| match (test.outcome, recorded.analysis_of(&test.facts.id)) {
+            (TestOutcome::Failed, _) | (_, None) => true,
+            (TestOutcome::NotEvidenced, Some(_)) => false,
+            (_, Some(failed)) => failed == digest,
+        },
+    );
+    tests
+}
+
+/// Records the failures of an analysis that the ledger does not have yet.
+pub(crate) async fn record_failed_tests(
+    client: &Client,
+    snapshot: &Snapshot,
+    saved: &SavedAnalysis,
+) -> anyhow::Result<()> {
+    let stored = saved.stored(snapshot).unwrap_or_default();
+    let tests = without_repetition(fairness(saved, &stored));
+    let failed = tests
+        .into_iter()
+        .filter(|test| test.outcome == TestOutcome::Failed);
+    let failed = failed.map(|test| test.facts).collect();
+    FailedTests::read(snapshot)?
+        .record(client, &saved.digest(), failed)
+        .await
+}
+
 /// Lists the verdict on each model version, by month and for the whole period.
-pub(super) fn fairness(saved: &SavedAnalysis, stored: &AnalysisResult) -> Vec<TestResult> {
+fn fairness(saved: &SavedAnalysis, stored: &AnalysisResult) -> Vec<TestResult> {
     let verdicts = stored
         .rows
         .iter()
@@ -247,7 +288,7 @@ pub(super) fn without_repetition(mut tests: Vec<TestResult>) -> Vec<TestResult> 
 }
 
 /// Tests each gateway and buffered SDK for missing records.
-pub(super) fn gaps(snapshot: &Snapshot) -> anyhow::Result<Vec<TestResult>> {
+pub(super) fn gaps(snapshot: &Snapshot) -> anyhow::Result<BTreeMap<String, TestResult>> {
     let sources = block_in_place(|| Numbering::by_source(snapshot))?;
     let results = sources.into_iter().map(|(source, sums)| {
         let missing = sums.numbered - sums.recorded;
@@ -272,9 +313,34 @@ pub(super) fn gaps(snapshot: &Snapshot) -> anyhow::Result<Vec<TestResult>> {
         } else {
             TestOutcome::NotEvidenced
         };
-        TestResult { facts, outcome }
+        (source, TestResult { facts, outcome })
     });
     Ok(results.collect())
+}
+
+/// Returns the findings on missing records that nobody has closed, by source.
+pub(crate) fn open_gaps(
+    snapshot: &Snapshot,
+    approvals: &Approvals,
+) -> anyhow::Result<BTreeMap<String, Facts>> {
+    let mut failed = gaps(snapshot)?;
+    failed.retain(|_, test| test.outcome == TestOutcome::Failed);
+    if failed.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+
+    let mut steps = block_in_place(|| steps::since(snapshot, 0))?;
+    steps.retain(|step| {
+        !step.action.closes() || approvals.may_resolve_for(&step.actor, step.seq, &[])
+    });
+    failed.retain(|_, test| {
+        let own = steps.iter().filter(|step| step.finding == test.facts.id);
+        FindingState::of(own, &test.facts.basis).closed_by.is_none()
+    });
+    Ok(failed
+        .into_iter()
+        .map(|(source, test)| (source, test.facts))
+        .collect())
 }
 
 /// Quotes a name so that it cannot end its own quotation.

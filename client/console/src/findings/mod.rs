@@ -8,7 +8,7 @@
 //! - [`receipts`] tell other consoles what was sent.
 //! - [`steps`] records and reads owners, notes and resolutions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -29,6 +29,7 @@ mod cases;
 mod causes;
 pub(crate) mod command;
 mod delivery;
+mod failed_tests;
 mod failures;
 mod measures;
 mod message;
@@ -43,15 +44,18 @@ mod tests;
 
 use crate::governance::{Judge, Summaries, approvers};
 use crate::monitoring::Selection;
-use crate::monitoring::saved::SavedAnalysis;
+use crate::monitoring::saved::{AnalysisResult, SavedAnalysis};
 use crate::replica::Replica;
 use crate::retention::early;
 use crate::retention::minimums::Minimums;
 use crate::sql::Engine;
 pub(crate) use delivery::DeliveryProgress;
+use failed_tests::FailedTests;
 pub(crate) use failures::record_failure;
 use measures::{TestOutcome, TestResult};
-pub(crate) use measures::{collect_measurements, drift_id, is_analysis_finding};
+pub(crate) use measures::{
+    collect_measurements, drift_id, is_analysis_finding, open_gaps, record_failed_tests,
+};
 use receipts::ReceiptLog;
 use settings::AlertSettings;
 pub(crate) use store::{Disposition, Facts, FindingStatus, FindingStore};
@@ -396,7 +400,10 @@ impl Monitor {
         let gaps = replica
             .snapshot()
             .and_then(|snapshot| measures::gaps(&snapshot));
-        self.report("gaps", gaps.map(|results| self.raise_or_clear(results)));
+        self.report(
+            "gaps",
+            gaps.map(|results| self.raise_or_clear(results.into_values().collect())),
+        );
 
         let drift = replica
             .snapshot()
@@ -436,47 +443,69 @@ impl Monitor {
 
     /// Runs the saved analyses of fairness that are due, and raises or clears their findings.
     pub(crate) async fn analyse(&self, replica: &Replica, engine: &Engine) {
-        let mut result = Ok(());
-        match SavedAnalysis::read_all(&self.folder) {
-            Ok(analyses) => {
-                for saved in analyses {
-                    // One analysis that fails does not stop the others. The first error is
-                    // reported.
-                    let outcome = self.analyse_one(replica, engine, &saved).await;
-                    result = result
-                        .and(outcome.with_context(|| format!("the analysis `{}`", saved.name)));
-                }
-            }
-            Err(error) => result = Err(error),
-        }
+        let result = self.analyse_all(replica, engine).await;
         self.report("fairness", result);
     }
 
-    async fn analyse_one(
+    /// One analysis that fails does not stop the others. The first error is returned.
+    async fn analyse_all(&self, replica: &Replica, engine: &Engine) -> anyhow::Result<()> {
+        let snapshot = replica.snapshot()?;
+        let recorded = FailedTests::read(&snapshot)?;
+
+        let mut result = Ok(());
+        let mut tested = BTreeSet::new();
+        for saved in SavedAnalysis::in_force(&snapshot.settings, &self.folder)? {
+            let outcome = self
+                .latest_result(replica, engine, &saved)
+                .await
+                .and_then(|stored| {
+                    let tests = measures::current_fairness(&saved, &stored, &recorded);
+                    tested.extend(tests.iter().map(|test| test.facts.id.clone()));
+                    self.raise_or_clear(measures::without_repetition(tests));
+                    stored.error.map(anyhow::Error::msg).map_or(Ok(()), Err)
+                });
+            result = result.and(outcome.with_context(|| format!("the analysis `{}`", saved.name)));
+        }
+
+        for facts in recorded
+            .into_facts()
+            .filter(|facts| !tested.contains(&facts.id))
+        {
+            self.store().raise(facts, None);
+        }
+        self.commit();
+        result
+    }
+
+    async fn latest_result(
         &self,
         replica: &Replica,
         engine: &Engine,
         saved: &SavedAnalysis,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<AnalysisResult> {
         let snapshot = replica.snapshot()?;
+        let earlier = saved.stored(&snapshot).unwrap_or_default();
         // A second process would double the reads of contents.
-        let stored = match self.lock.get() {
-            Some(_) => Some(
-                saved
-                    .update(engine, &snapshot, &replica.client, &self.folder)
-                    .await?,
-            ),
-            None => saved.stored(&snapshot),
-        };
-        let Some(stored) = stored else { return Ok(()) };
-
-        self.raise_or_clear(measures::without_repetition(measures::fairness(
-            saved, &stored,
-        )));
-        match stored.error {
-            Some(error) => Err(anyhow::Error::msg(error)),
-            None => Ok(()),
+        if self.lock.get().is_none() {
+            return Ok(earlier);
         }
+
+        let client = &replica.client;
+        let stored = saved
+            .update(engine, &snapshot, client, &self.folder)
+            .await?;
+        let is_in_ledger = snapshot.settings.version(Section::Fairness).is_some();
+        // If the console may not write, whoever removes the analysis records its failures.
+        if is_in_ledger
+            && stored.ran != earlier.ran
+            && let Err(error) = record_failed_tests(client, &snapshot, saved).await
+        {
+            tracing::warn!(
+                "cannot record the failed tests of `{}`: {error:#}",
+                saved.name
+            );
+        }
+        Ok(stored)
     }
 
     /// Raises the findings of failed tests, clears those of passed ones, and stores the result.

@@ -25,7 +25,7 @@ use crate::replica::segment::Segment;
 const OPEN_MAX: usize = if cfg!(test) { 3 } else { 1_000 };
 
 /// Changes with the stored form of [`Labels`].
-const LABELS_VERSION: u32 = 2;
+const LABELS_VERSION: u32 = 3;
 
 /// The strays of a tenant.
 pub(super) struct Strays {
@@ -83,12 +83,6 @@ impl Strays {
     }
 }
 
-/// Returns the [writers](Labels::writers) of all of the tenant's records.
-pub(crate) fn writers(snapshot: &Snapshot) -> anyhow::Result<BTreeSet<String>> {
-    let sums = sum_labels(snapshot)?;
-    Ok(sums.keys().flat_map(Labels::writers).collect())
-}
-
 fn facts(id: String, cause: StrayCause) -> Facts {
     let (first, subject) = &cause.sum.first;
     let summary = format!(
@@ -115,7 +109,7 @@ fn facts(id: String, cause: StrayCause) -> Facts {
     }
 }
 
-fn sum_labels(snapshot: &Snapshot) -> anyhow::Result<BTreeMap<Labels, LabelSum>> {
+pub(crate) fn sum_labels(snapshot: &Snapshot) -> anyhow::Result<BTreeMap<Labels, LabelSum>> {
     let mut all = BTreeMap::new();
     for part in snapshot.parts() {
         let sums: BTreeMap<Labels, LabelSum> = part.derive("labels", &LABELS_VERSION, || {

@@ -34,6 +34,7 @@ impl Models {
     pub(crate) fn load(snapshot: &Snapshot) -> anyhow::Result<Self> {
         let mut approvals = Approvals::default();
         approvals.prefer_roles();
+        approvals.set_former_approvers(snapshot.settings.former_approvers());
         let mut events = Vec::new();
         if snapshot.first != Seq(0) {
             approvals.set_partial();

@@ -1,7 +1,8 @@
 //! Saved analyses of fairness, which run by themselves.
 //!
-//! The definitions are in `fairness.toml`. The latest rates of each are a derived file. Like the
-//! page, it has no group of fewer than 20 decisions, and no decision's attribute.
+//! The definitions are in the settings, or until then in `fairness.toml`. The latest rates of each
+//! are a derived file. Like the page,
+//! it has no group of fewer than 20 decisions, and no decision's attribute.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,12 +11,16 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, anyhow, ensure};
 use candor_client::Client;
+use candor_ledger::digest::sha256_parts;
 use candor_ledger::escape::escaped;
 use candor_ledger::text;
 use candor_ledger::time::Micros;
+use candor_records::findings::FAILED_PREFIX;
+use candor_records::settings::{Section, SectionValue, Settings};
 use candor_runtime::now;
 use candor_storage::file;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use tokio::task::block_in_place;
 
 use super::Selection;
@@ -54,11 +59,11 @@ pub(crate) struct SavedAnalysis {
     pub(crate) every: Option<String>,
 }
 
-#[derive(Default, Deserialize, Serialize)]
+#[derive(Default, Deserialize, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
-struct SavedFile {
+pub(crate) struct SavedAnalyses {
     #[serde(default)]
-    analysis: Vec<SavedAnalysis>,
+    pub(crate) analysis: Vec<SavedAnalysis>,
 }
 
 /// The result of an analysis.
@@ -71,7 +76,7 @@ pub(crate) struct AnalysisResult {
     /// The error of the last run.
     pub(crate) error: Option<String>,
     /// When the last run started, in microseconds.
-    ran: u64,
+    pub(crate) ran: u64,
     /// The pause after the last run, unless `every` sets one.
     default_pause: Duration,
     /// The first entry that the last run did not see.
@@ -91,29 +96,64 @@ pub(crate) fn check_name(name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-impl SavedAnalysis {
-    pub(crate) fn read_all(folder: &Path) -> anyhow::Result<Vec<Self>> {
+impl SectionValue for SavedAnalyses {
+    const SECTION: Section = Section::Fairness;
+
+    fn check(&self) -> Result<(), String> {
+        for saved in &self.analysis {
+            saved.check().map_err(|error| format!("{error:#}"))?;
+            let name = &saved.name;
+            let namesakes = self.analysis.iter().filter(|other| other.name == *name);
+            if let count @ 2.. = namesakes.count() {
+                return Err(format!("{count} analyses have the name `{name}`"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl SavedAnalyses {
+    pub(crate) fn read_file(folder: &Path) -> anyhow::Result<Self> {
         let path = folder.join(FILE);
         let read = || {
-            let analyses = match std::fs::read(&path) {
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-                bytes => toml::from_str::<SavedFile>(&text::read(&bytes?)?)?.analysis,
+            let analyses: Self = match std::fs::read(&path) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => Self::default(),
+                bytes => toml::from_str(&text::read(&bytes?)?)?,
             };
-            for saved in &analyses {
-                let name = &saved.name;
-                saved.check()?;
-                let count = analyses.iter().filter(|other| other.name == *name).count();
-                ensure!(count == 1, "{count} analyses have the name `{name}`");
-            }
+            analyses.check().map_err(anyhow::Error::msg)?;
             anyhow::Ok(analyses)
         };
         read().with_context(|| format!("cannot use `{}`", path.display()))
     }
 
-    pub(crate) fn write_all(folder: &Path, analysis: Vec<Self>) -> anyhow::Result<()> {
+    pub(crate) fn write_file(&self, folder: &Path) -> anyhow::Result<()> {
         let path = folder.join(FILE);
-        file::replace(&path, toml::to_string(&SavedFile { analysis })?)
+        file::replace(&path, toml::to_string(self)?)
             .with_context(|| format!("cannot write `{}`", path.display()))
+    }
+}
+
+impl SavedAnalysis {
+    pub(crate) fn in_force(settings: &Settings, folder: &Path) -> anyhow::Result<Vec<Self>> {
+        match settings.get().map_err(anyhow::Error::msg)? {
+            Some(SavedAnalyses { analysis }) => Ok(analysis),
+            None => Ok(SavedAnalyses::read_file(folder)?.analysis),
+        }
+    }
+
+    /// Identifies what it compares, in the records of its failed tests.
+    pub(crate) fn digest(&self) -> String {
+        let compared = json!([
+            self.positive,
+            self.attribute,
+            self.groups,
+            self.id_column,
+            self.days
+        ]);
+        format!(
+            "{FAILED_PREFIX}{:.20}",
+            hex::encode(sha256_parts(&[compared.to_string().as_bytes()]))
+        )
     }
 
     pub(crate) fn check(&self) -> anyhow::Result<()> {

@@ -11,7 +11,7 @@ use datafusion::arrow::array::{ArrayRef, RecordBatch, UInt64Array};
 use tokio::task::block_in_place;
 
 use super::interventions::ProgramNames;
-use super::law::{self, Law};
+use super::law::Law;
 use super::table::{COUNTED_MAX, Table};
 use super::{CaseFilter, explanations};
 use crate::governance::{Judge, Summary, Tally, findings_table};
@@ -60,16 +60,11 @@ impl Annexes<'_> {
         bundle.unverified.tables = non_empty.map(to_report_table).collect();
 
         let has_expired = has_expired_cases(&self.tables.snapshot, &bundle.scope);
-        let mut gaps = Vec::new();
+
         for law in &self.laws {
-            let mut result = law.evaluate(self.tables, has_expired).await?;
+            let result = law.evaluate(self.tables, has_expired).await?;
             bundle.unverified.laws.push(result.table);
             bundle.unverified.remarks.push(result.summary);
-            gaps.append(&mut result.gaps);
-        }
-        // A person's report has the laws in its annex only.
-        if bundle.scope.person.is_none() {
-            bundle.unverified.remarks.extend(law::omissions(gaps));
         }
         Ok(())
     }

@@ -190,7 +190,7 @@ impl Assembler<'_> {
         };
 
         let mut seqs = BTreeSet::new();
-        let mut approvers = BTreeSet::new();
+        let mut actors = BTreeSet::new();
         for trail in self.trails(subjects.into_iter().collect()).await? {
             let entries: Vec<_> = trail
                 .entries
@@ -204,12 +204,7 @@ impl Assembler<'_> {
             }
 
             seqs.extend(entries.iter().map(|entry| entry.seq));
-            let actors = entries.iter().map(|entry| &entry.actor);
-            approvers.extend(
-                actors
-                    .filter(|actor| self.approvers.contains(actor))
-                    .cloned(),
-            );
+            actors.extend(entries.iter().map(|entry| entry.actor.clone()));
         }
 
         if with_staff || self.scope.person.is_none() {
@@ -218,7 +213,16 @@ impl Assembler<'_> {
             seqs.extend(all.filter(|seq| seq.0 <= bundle.last));
         }
 
-        bundle.approvers = (!self.approvers.is_empty()).then_some(approvers);
+        let among_actors = |listed: &[String]| {
+            let involved = listed.iter().filter(|actor| actors.contains(*actor));
+            (!listed.is_empty()).then(|| involved.cloned().collect())
+        };
+        bundle.approvers = among_actors(self.approvers);
+        for (until, listed) in self.tables.snapshot.settings.former_approvers() {
+            bundle
+                .former_approvers
+                .push((until.0, among_actors(&listed)));
+        }
         Ok(seqs)
     }
 

@@ -48,8 +48,10 @@ impl PeriodEvents<'_> {
             strays::steps(snapshot)
         })?;
         steps.retain(|step| step.seq <= last);
-        if !steps.is_empty() {
-            counter.add_writers(block_in_place(|| strays::writers(snapshot))?);
+        if !steps.is_empty() || self.scope.category.is_some() {
+            for labels in block_in_place(|| strays::sum_labels(snapshot))?.keys() {
+                counter.add_known(labels);
+            }
         }
         self.add_newer_entries(&mut counter, last).await?;
 

@@ -9,7 +9,6 @@ use candor_records::settings::{Section, Settings};
 use candor_report::{Remark, Table, Topic};
 use serde::Deserialize;
 
-use crate::counts::pluralize;
 use crate::sql::{Tables, number};
 
 /// The built-in laws, by the name that selects them.
@@ -23,8 +22,8 @@ pub(crate) const LAWS: [(&str, &str); 7] = [
     ("soc-2", include_str!("../../laws/soc-2.toml")),
 ];
 
-/// The number of evidenced duties, and of gaps, that the first pages name.
-const NAMED_MAX: usize = 8;
+/// The number of duties of each sort that the first pages name.
+const NAMED_MAX: usize = 5;
 
 /// A law, a standard or an internal policy.
 #[derive(Deserialize)]
@@ -62,6 +61,8 @@ struct Duty {
     lacking: Option<String>,
     /// The text to show if `found` and `stated` are zero.
     none: Option<String>,
+    /// For a duty that only an event gives rise to, the text to show if all counts are zero.
+    no_occasion: Option<String>,
     /// The part of the duty that no record can evidence.
     limit: Option<String>,
     /// The text for a nonzero count `discounted`: records that look like evidence, and are none.
@@ -77,15 +78,14 @@ struct Duty {
 pub(crate) struct LawResult {
     pub(crate) table: Table,
     pub(crate) summary: Remark,
-    /// A sentence on each duty that applies, and is not fully evidenced.
-    pub(crate) gaps: Vec<String>,
 }
 
 /// How far the records evidence a duty.
 enum Coverage {
     Full,
-    /// With the reason.
-    Gap(String),
+    Gap,
+    /// Nothing happened to which it applies.
+    NoOccasion,
     /// With the tenant's statement.
     Exempt(String),
     /// It is not evidenced, and binds only these systems.
@@ -156,36 +156,34 @@ impl Law {
         table.columns = ["Section", "Requirement", "Evidence"]
             .map(str::to_owned)
             .into();
-        let short_name = self.name.split(',').next().unwrap_or_default();
         let mut answers = Vec::new();
-        let mut gaps = Vec::new();
+
         for duty in &self.duty {
             let result = duty.evaluate(tables, is_partial).await;
             let (row, coverage) =
                 result.with_context(|| format!("{}, {}", self.name, duty.section))?;
             table.rows.push(row);
-            if let Coverage::Gap(reason) = &coverage {
-                gaps.push(format!("{short_name}, {}. {reason}", duty.title()));
-            }
             answers.push((duty, coverage));
         }
 
         Ok(LawResult {
             table,
             summary: self.summary(&answers),
-            gaps,
         })
     }
 
     /// Says in sentences which duties are evidenced, and which were not assessed.
     fn summary(&self, answers: &[(&Duty, Coverage)]) -> Remark {
         let mut evidenced = Vec::new();
-        let mut gaps = 0;
+        let mut without_occasion = Vec::new();
+        let mut gaps = Vec::new();
         let mut notes = Vec::new();
         for (duty, coverage) in answers {
+            let topic = duty.topic.as_deref().unwrap_or(&duty.section);
             match coverage {
-                Coverage::Full => evidenced.push(duty.topic.as_deref().unwrap_or(&duty.section)),
-                Coverage::Gap(_) => gaps += 1,
+                Coverage::Full => evidenced.push(topic),
+                Coverage::NoOccasion => without_occasion.push(topic),
+                Coverage::Gap => gaps.push(topic),
                 Coverage::Exempt(statement) => notes.push(format!(
                     "The organisation states that {} does not apply to it: {statement}.",
                     duty.section
@@ -197,20 +195,19 @@ impl Law {
             }
         }
 
-        let assessed = pluralize(evidenced.len() + gaps, "requirement");
-        let mut lead = format!("The records evidence {} of {assessed}", evidenced.len());
-        if (1..=NAMED_MAX).contains(&evidenced.len()) {
-            lead = format!("{lead}: {}", evidenced.join(", "));
-        }
-        let rest = match gaps {
-            0 => "",
-            1 => " The other is under \"What is not evidenced\".",
-            _ => " The others are under \"What is not evidenced\".",
-        };
-        notes.insert(0, format!("{lead}.{rest}"));
+        let sentences = [
+            list("The records evidence", &evidenced),
+            list("No occasion arose for", &without_occasion),
+            list("Evidence from outside these records is needed for", &gaps),
+        ];
+        notes.splice(..0, sentences.into_iter().flatten());
 
-        let is_settled =
-            |coverage: &Coverage| matches!(coverage, Coverage::Full | Coverage::Exempt(_));
+        let is_settled = |coverage: &Coverage| {
+            matches!(
+                coverage,
+                Coverage::NoOccasion | Coverage::Full | Coverage::Exempt(_)
+            )
+        };
         let is_met =
             !evidenced.is_empty() && answers.iter().all(|(_, coverage)| is_settled(coverage));
         let text = notes.join("\n");
@@ -218,26 +215,17 @@ impl Law {
     }
 }
 
-/// Turns the gaps of all laws into as many remarks as the first pages have room for.
-pub(super) fn omissions(mut gaps: Vec<String>) -> impl Iterator<Item = Remark> {
-    if gaps.len() > NAMED_MAX {
-        let more = gaps.split_off(NAMED_MAX - 1).len();
-        gaps.push(format!(
-            "The annex has {more} further requirements with gaps."
-        ));
-    }
-    gaps.into_iter()
-        .map(|text| Remark::new(Topic::Omission, String::new(), text, None))
+/// Names the first of some duties in a sentence, if there are any.
+fn list(lead: &str, topics: &[&str]) -> Option<String> {
+    let (named, rest) = topics.split_at(topics.len().min(NAMED_MAX));
+    let more = match rest.len() {
+        0 => String::new(),
+        count => format!("; and {count} more"),
+    };
+    (!named.is_empty()).then(|| format!("{lead}: {}{more}.", named.join("; ")))
 }
 
 impl Duty {
-    fn title(&self) -> String {
-        match &self.topic {
-            Some(topic) => format!("{}: {topic}", self.section),
-            None => self.section.clone(),
-        }
-    }
-
     /// Returns the duty's row in the report.
     async fn evaluate(
         &self,
@@ -269,6 +257,7 @@ impl Duty {
             sentence(lacking, self.lacking.as_ref()),
         ];
 
+        let is_uneventful = !is_partial && [found, stated, discounted, lacking] == [0; 4];
         let (lead, coverage) = match (&self.exemption, &self.only_for, caveat) {
             (Some(statement), ..) => (
                 Some(format!(
@@ -276,20 +265,15 @@ impl Duty {
                 )),
                 Coverage::Exempt(statement.clone()),
             ),
+            _ if is_uneventful && self.no_occasion.is_some() => {
+                (self.no_occasion.clone(), Coverage::NoOccasion)
+            }
             (None, _, None) => (None, Coverage::Full),
             (None, Some(systems), Some(_)) => (
                 Some(format!("Not assessed: it binds only {systems}.")),
                 Coverage::Conditional(systems.clone()),
             ),
-            (None, None, Some(caveat)) => {
-                let reason = match shortfalls.iter().flatten().next() {
-                    // Its first sentence has the count.
-                    Some(text) => text.split_inclusive(". ").next().unwrap_or(text).trim_end(),
-                    None if found == 0 && self.none.is_none() => "No record shows it.",
-                    None => caveat.strip_prefix("Not evidenced. ").unwrap_or(caveat),
-                };
-                (Some(caveat.to_owned()), Coverage::Gap(reason.to_owned()))
-            }
+            (None, None, Some(caveat)) => (Some(caveat.to_owned()), Coverage::Gap),
         };
 
         let mut evidence = Vec::from_iter(lead);

@@ -388,7 +388,7 @@ impl ReportArgs {
         stated.tables.splice(..0, review.tables);
         let tests = remarks::tests(sources, &scope, &outline.models)?;
         stated.remarks.extend(tests);
-        stated.remarks.extend(remarks::recoveries(sources));
+        stated.remarks.extend(remarks::recoveries(sources, &scope));
         stated.issuer = Some(issuer::describe(client, settings, candor_runtime::now()).await?);
         if scope.person.is_none() {
             stated.tokens = Some(issuer::tokens(client, &outline.actors).await);
@@ -398,6 +398,7 @@ impl ReportArgs {
             let strays = events::describe_open(&counts);
             warnings.extend(strays.map(|strays| format!("{strays}: see the findings")));
             stated.events = Some(counts);
+            stated.remarks.extend(remarks::gaps(&tables, &judge).await?);
         }
 
         if self.contents && scope.person.is_none() && outline.cases.len() > DETAILED_MAX {

@@ -13,11 +13,13 @@ use candor_ledger::index::{
     By, Excerpt, Group, Leaf, Name, ProvedRegister, RunProof, starts_rules_4,
 };
 use candor_report::{Completeness, Expired, Gap, Scope};
+use serde_json::json;
 
 use super::period::{PeriodCases, PeriodProof, wire_events};
 use super::{Disclosure, ReportArgs, Sources};
 use crate::replica::Snapshot;
 use crate::sql::saved::time_bound;
+use crate::task_log::record_task;
 
 const INDEX_VARIABLE: &str = "CANDOR_INDEX";
 
@@ -71,6 +73,7 @@ impl ProofBasis {
             return without_proof(Gap::NoIndex);
         };
 
+        mark_end_of_period(sources, scope).await;
         let options = IndexOptions::new(address);
         let PeriodMarkers {
             events_after,
@@ -260,4 +263,16 @@ fn shows_guessable_person(tenant: &str, scope: &Scope, runs: &[RunProof]) -> boo
         .flat_map(|run| &run.slices)
         .flat_map(|slice| &slice.leaves)
         .any(is_foreign)
+}
+
+/// Only a later entry proves that a period is over, and an idle ledger has none.
+async fn mark_end_of_period(sources: &Sources<'_>, scope: &Scope) {
+    let since_last_seal = sources.snapshot.checkpoint.sealed()..candor_runtime::now();
+    if scope
+        .period()
+        .is_some_and(|period| since_last_seal.contains(period.end()))
+        && let Err(error) = record_task(sources.client, "period_ended", json!({})).await
+    {
+        tracing::warn!("the ledger has no entry after the period, and none can be added: {error}");
+    }
 }

@@ -8,8 +8,10 @@ use candor_records::names;
 use candor_report::{ModelName, Remark, Scope, Topic};
 
 use super::Sources;
-use crate::findings::collect_measurements;
+use crate::findings::{collect_measurements, open_gaps};
+use crate::governance::Judge;
 use crate::monitoring::Selection;
+use crate::sql::Tables;
 
 /// Returns the results on fairness and drift for the model versions that a period's cases use.
 pub(super) fn tests(
@@ -81,10 +83,41 @@ fn is_in_period(month: Option<&str>, scope: &Scope) -> bool {
     since.is_none_or(|first| first <= month) && until.is_none_or(|last| month <= last)
 }
 
+/// Names the open findings on missing records, of the sources that recorded a period's cases.
+pub(super) async fn gaps(tables: &Tables, judge: &Judge) -> anyhow::Result<Vec<Remark>> {
+    let mut open = open_gaps(&tables.snapshot, &judge.models.approvals)?;
+    let mut remarks = Vec::new();
+    if open.is_empty() {
+        return Ok(remarks);
+    }
+
+    let add = |[source]: [Option<&str>; 1]| {
+        if let Some(facts) = source.and_then(|source| open.remove(source)) {
+            let text = format!("{} The finding {} is still open.", facts.summary, facts.id);
+            remarks.push(Remark::new(Topic::Omission, String::new(), text, None));
+        }
+        Ok(())
+    };
+    tables
+        .each_row(
+            "SELECT DISTINCT source FROM entries ORDER BY 1",
+            Vec::new(),
+            add,
+        )
+        .await?;
+    Ok(remarks)
+}
+
 /// Names each time that the ledger was restored or recovered, and what that may have lost.
-pub(super) fn recoveries(sources: &Sources<'_>) -> Vec<Remark> {
+/// A period that began afterwards has lost nothing, unless this ledger is a copy for practice.
+pub(super) fn recoveries(sources: &Sources<'_>, scope: &Scope) -> Vec<Remark> {
+    let start = scope
+        .period()
+        .map(|period| *period.start())
+        .unwrap_or_default();
     let recoveries = sources.snapshot.recoveries.iter();
     recoveries
+        .filter(|recovery| recovery.is_drill || start <= recovery.time)
         .map(|recovery| format!("Note that {recovery}."))
         .map(|text| Remark::new(Topic::Omission, String::new(), text, None))
         .collect()

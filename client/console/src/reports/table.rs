@@ -100,6 +100,7 @@ impl Cell {
         let badge = match name {
             _ if name == alarming => "bad",
             "yes" | "no" => "ok",
+            "not_required" => "neutral",
             _ => "warn",
         };
         let text = name.replace("as_stated", "as stated afterwards");
@@ -111,7 +112,10 @@ impl Cell {
 
     fn from_value(column: &str, text: String, data_type: &DataType) -> Self {
         let is_number = data_type.is_numeric();
-        let is_answer = matches!(text.as_str(), "yes" | "no" | "as_stated" | "not_evidenced");
+        let is_answer = matches!(
+            text.as_str(),
+            "yes" | "no" | "as_stated" | "not_evidenced" | "not_required"
+        );
         match (column, text.as_str()) {
             ("late", "true") => Self {
                 badge: Some("neutral"),

@@ -90,8 +90,10 @@ fn only_a_timely_review_by_someone_else_evidences_a_human_intervention() {
         ] {
             let rows = evidence(&ledger, case, &["eu-ai-act", "gdpr"]).await;
             let sections = ["Article 14(4)(d)", "Article 14(4)(e)", "Article 22(3)"];
-            let found =
-                sections.map(|section| !rows.get(section).unwrap().starts_with("Not evidenced"));
+            let found = sections.map(|section| {
+                let text = rows.get(section).unwrap();
+                !text.starts_with("Not evidenced") && !text.starts_with("No occasion arose")
+            });
             assert_eq!(found, expected, "{case}: {rows:#?}");
 
             // A report that counts overrides must say why they are no evidence.
@@ -131,6 +133,8 @@ fn a_law_table_counts_nothing_foreign_missing_or_stated_afterwards_as_evidence()
                 "Article 12(3)" => "Not assessed: it binds only remote biometric",
                 // The call is complete, and the contents of the decision were erased early.
                 "Articles 19(1) and 26(6)" | "Requirement 10.5.1" => "Not evidenced for all. ",
+                "Article 14(4)(d)" | "Article 14(4)(e)" | "Article 22(3)" | "Article 73"
+                | "Article 86(1)" => "No occasion arose: ",
                 _ => "Not evidenced. ",
             };
             assert!(evidence.starts_with(expected), "{section}: {evidence}");
@@ -354,9 +358,13 @@ fn the_settings_choose_the_laws_and_an_exemption_is_quoted_as_a_statement() {
         let statement =
             "states that Article 73 does not apply to it: \"A deployer\" (stated by root";
         assert_contains(&result.summary.text, statement);
-        let gaps = result.gaps.concat();
-        assert_contains(&gaps, "Article 14(4)(e): that people can stop it.");
-        assert!(!gaps.contains("Article 73") && !gaps.contains("12(3)"));
+        let uneventful = result
+            .summary
+            .text
+            .lines()
+            .find(|line| line.starts_with("No occasion"));
+        assert_contains(uneventful.unwrap(), "that people can stop it");
+        assert!(!result.summary.text.contains("serious incidents"));
     });
 }
 

@@ -37,8 +37,8 @@ pub(crate) enum SettingsCommand {
     },
     /// Move the settings in the files of `--folder` into the ledger, without URLs and secrets.
     ///
-    /// Those are `retention.toml`, the retention schedule, `alerts.toml` and `approvers`. A section
-    /// that the ledger has already is left alone.
+    /// Those are `retention.toml`, the retention schedule, `alerts.toml`, `fairness.toml` and
+    /// `approvers`. A section that the ledger has already is left alone.
     Import {
         /// Also import retention rules whose `where` is more than a kind, a model and a category.
         /// Their SQL becomes permanent, so check that it names nobody.
@@ -65,6 +65,7 @@ pub(crate) async fn run(
             let changes = read().with_context(|| format!("cannot use `{}`", file.display()))?;
             for change in &changes {
                 change.refuse_new_sql(&settings)?;
+                refuse_skipped_import(change, &settings, folder)?;
             }
             save_all(&changes, &settings, client).await?;
         }
@@ -89,6 +90,22 @@ pub(crate) async fn run(
             }
         }
     }
+    Ok(())
+}
+
+/// The first recorded list of approvers also covers the past, so it must be the one that applied.
+fn refuse_skipped_import(
+    change: &Change,
+    settings: &Settings,
+    folder: &Path,
+) -> anyhow::Result<()> {
+    if change.section != Section::Approvers || settings.version(change.section).is_some() {
+        return Ok(());
+    }
+    ensure!(
+        from_files(change.section, folder)?.is_none_or(|listed| listed == change.value),
+        "this would change the verdicts under the file `approvers`: run `settings import` first"
+    );
     Ok(())
 }
 

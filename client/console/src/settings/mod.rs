@@ -24,6 +24,7 @@ pub(crate) mod laws;
 #[cfg(test)]
 mod tests;
 
+use crate::monitoring::saved::SavedAnalyses;
 use crate::replica::format_time;
 use crate::retention::Rules;
 use crate::retention::schedule::ScheduleState;
@@ -62,6 +63,7 @@ impl Change {
             Section::Alerts => checked::<Alerts>(fields, findings::settings::check),
             Section::SignIn => checked::<SignIn>(fields, |_| Ok(())),
             Section::Approvers => checked::<Approvers>(fields, |_| Ok(())),
+            Section::Fairness => checked::<SavedAnalyses>(fields, |_| Ok(())),
             Section::Safeguards => checked::<Safeguards>(fields, |_| Ok(())),
         }?;
 
@@ -201,6 +203,7 @@ pub(crate) fn from_files(
         Section::Retention => unless_default(&Rules::read(folder)?.to_setting()?),
         Section::Schedule => unless_default(&ScheduleState::read(folder)?.to_setting()),
         Section::Alerts => unless_default(&findings::settings::from_file(folder)?),
+        Section::Fairness => unless_default(&SavedAnalyses::read_file(folder)?),
         Section::Approvers => {
             let actors = governance::approvers_in_file(folder)?;
             unless_default(&Approvers { actors })

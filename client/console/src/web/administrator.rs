@@ -1,6 +1,8 @@
 //! Finds out whether the signed-in user may change the settings.
 
-use candor_ledger::rules::roles::{NOW, Role};
+use anyhow::ensure;
+use candor_client::Client;
+use candor_ledger::rules::roles::{NOW, Role, RoleChange};
 use candor_records::settings::Section;
 
 use super::Console;
@@ -26,6 +28,47 @@ impl Console {
         Ok(roles.holds(&caller.actor, Role::Administer, NOW))
     }
 
+    pub(super) async fn require_administrator(&self) -> anyhow::Result<()> {
+        ensure!(
+            self.may_administer().await?,
+            "Nothing was changed: this needs an administrator. The page People lists them."
+        );
+        Ok(())
+    }
+
+    /// Returns whether anybody can save settings in this console. It then starts no file of its own.
+    pub(super) async fn has_administrator(&self) -> anyhow::Result<bool> {
+        if self.link_client.get().is_some() || self.may_administer().await? {
+            return Ok(true);
+        }
+        let roles = roles(&self.replica, &self.replica.snapshot()?).await?;
+        Ok(roles.is_reserved(Role::Administer, NOW))
+    }
+
+    /// Makes an administrator the first approver, unless approvers are named. It happens when they first
+    /// act, because from then on no program's approval counts without the role.
+    pub(super) async fn claim_first_roles(&self, client: &Client) -> anyhow::Result<()> {
+        let Some(caller) = client.caller().await? else {
+            return Ok(());
+        };
+        let roles = client.roles().await?;
+        let holds_role = roles.holds(&caller.actor, Role::Administer, NOW);
+        let is_administrator = caller.may("write") && (holds_role || caller.may("admin"));
+        if !is_administrator
+            || roles.is_reserved(Role::Approve, NOW)
+            || !self.approvers()?.is_empty()
+        {
+            return Ok(());
+        }
+
+        if !holds_role {
+            Box::pin(client.change_role(&RoleChange::grant(Role::Administer, &caller.actor)))
+                .await?;
+        }
+        Box::pin(client.change_role(&RoleChange::grant(Role::Approve, &caller.actor))).await?;
+        Ok(())
+    }
+
     /// Returns whether a section comes from the ledger, and no longer from a file.
     pub(super) fn is_recorded(&self, section: Section) -> anyhow::Result<bool> {
         Ok(self.replica.settings()?.version(section).is_some())
@@ -33,10 +76,7 @@ impl Console {
 }
 
 /// Saves a change with a user's client, and describes the result.
-pub(super) async fn save(
-    change: &Change,
-    client: &candor_client::Client,
-) -> anyhow::Result<Outcome> {
+pub(super) async fn save(change: &Change, client: &Client) -> anyhow::Result<Outcome> {
     let text = match change.save(client).await? {
         Some(seq) => format!("The settings are saved. Recorded in entry {seq}."),
         None => "Nothing has changed.".to_owned(),

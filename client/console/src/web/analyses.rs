@@ -2,20 +2,22 @@
 
 use std::sync::Arc;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use axum::extract::State;
 use axum::response::Redirect;
-use candor_client::Client;
+use candor_records::settings::Section;
 use serde_json::json;
 
+use super::Shared;
 use super::error::PageError;
 use super::form::{Fields, InField as _};
 use super::frame::url;
 use super::status::Status;
 use super::submission::{Outcome, Submission, require_erase_right};
 use super::tasks::record_task;
-use super::{Console, Shared};
-use crate::monitoring::saved::SavedAnalysis;
+use crate::findings::record_failed_tests;
+use crate::monitoring::saved::{FILE, SavedAnalyses, SavedAnalysis};
+use crate::settings::Change;
 
 /// Saves or removes an analysis. It needs the right `write`, because a saved analysis reads
 /// contents with the console's token, and removing one ends its alerts.
@@ -28,14 +30,50 @@ pub(super) async fn change(
     let saved = parse_definition(&form)?;
     let page = url("/fairness", &[("saved", &saved.name)]);
 
+    let has_file = console.folder.join(FILE).exists();
+    let is_in_ledger = console.is_recorded(Section::Fairness)?
+        || (!has_file && console.has_administrator().await?);
+    if is_in_ledger {
+        console.require_administrator().await?;
+    }
+
     let shared = Arc::clone(&console);
     let change = async move {
         require_erase_right(&client).await?;
         let _changing = shared.analyses_file.lock().await;
-        match form.optional("remove") {
-            Some(name) => remove(&shared, &client, &name).await,
-            None => add(&shared, &client, saved).await,
+        let settings = Box::pin(client.settings()).await?;
+        let mut analysis = SavedAnalysis::in_force(&settings, &shared.folder)?;
+
+        let (task, fields, text) = if let Some(name) = form.optional("remove") {
+            let position = analysis.iter().position(|other| other.name == name);
+            let removed = analysis.remove(position.context("There is no such analysis.")?);
+            record_failed_tests(&client, &shared.replica.snapshot()?, &removed).await?;
+            (
+                "fairness_analysis_removed",
+                json!({ "analysis": name }),
+                "Removed. Its findings stay, also in reports.",
+            )
+        } else {
+            check_new(&saved, &analysis).in_field("name")?;
+            let fields = json!({ "analysis": saved.name, "grouped_by": saved.attribute });
+            analysis.push(saved);
+            (
+                "fairness_analysis_saved",
+                fields,
+                "Saved. The analysis now runs by itself.",
+            )
+        };
+
+        let changed = SavedAnalyses { analysis };
+        if is_in_ledger {
+            Change::of(settings.revision(Section::Fairness), &changed)?
+                .save(&client)
+                .await?;
+        } else {
+            record_task(&client, task, fields).await?;
+            changed.write_file(&shared.folder)?;
         }
+        Ok(Outcome::new(Status::Ok, text.to_owned()))
     };
     submission.once(&console, &page, change).await
 }
@@ -63,46 +101,10 @@ fn parse_definition(form: &Fields) -> anyhow::Result<SavedAnalysis> {
     })
 }
 
-async fn add(console: &Console, client: &Client, saved: SavedAnalysis) -> anyhow::Result<Outcome> {
-    let mut analyses = SavedAnalysis::read_all(&console.folder)?;
-    let name = saved.name.clone();
-    let checked = saved.check().and_then(|()| {
-        ensure!(
-            analyses.iter().all(|other| other.name != name),
-            "An analysis has this name already."
-        );
-        Ok(())
-    });
-    checked.in_field("name")?;
-
-    let fields = json!({ "analysis": name, "grouped_by": saved.attribute });
-    let seq = record_task(client, "fairness_analysis_saved", fields)
-        .await?
-        .seq();
-    analyses.push(saved);
-    SavedAnalysis::write_all(&console.folder, analyses)?;
-
-    let text = format!("Saved, and recorded in entry {seq}. The analysis now runs by itself.");
-    Ok(Outcome::new(Status::Ok, text))
-}
-
-async fn remove(console: &Console, client: &Client, name: &str) -> anyhow::Result<Outcome> {
-    let mut analyses = SavedAnalysis::read_all(&console.folder)?;
+fn check_new(saved: &SavedAnalysis, others: &[SavedAnalysis]) -> anyhow::Result<()> {
     ensure!(
-        analyses.iter().any(|saved| saved.name == name),
-        "There is no such analysis."
+        others.iter().all(|other| other.name != saved.name),
+        "An analysis has this name already."
     );
-
-    let seq = record_task(
-        client,
-        "fairness_analysis_removed",
-        json!({ "analysis": name }),
-    )
-    .await?
-    .seq();
-    analyses.retain(|saved| saved.name != name);
-    SavedAnalysis::write_all(&console.folder, analyses)?;
-
-    let text = format!("Removed, and recorded in entry {seq}. Its findings stay.");
-    Ok(Outcome::new(Status::Ok, text))
+    saved.check()
 }

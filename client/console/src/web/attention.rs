@@ -213,8 +213,9 @@ impl Console {
         let problems = self.problems();
         let has_webhook =
             !self.monitor.webhooks().is_empty() || !self.monitor.unusable_webhooks().is_empty();
-        let has_analysis =
-            SavedAnalysis::read_all(&self.folder).is_ok_and(|analyses| !analyses.is_empty());
+        let settings = self.replica.settings().unwrap_or_default();
+        let has_analysis = SavedAnalysis::in_force(&settings, &self.folder)
+            .is_ok_and(|analyses| !analyses.is_empty());
 
         let store = self.monitor.store();
         let mut open: Vec<_> = store.all().filter(FindingStatus::is_open).collect();

@@ -4,7 +4,7 @@
 
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
-use axum::http::{HeaderName, HeaderValue, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
@@ -30,6 +30,20 @@ impl BasePath {
             return Ok(Self(path.to_owned()));
         }
         Err("expected a path such as /audit, of letters, digits and `-._~`".to_owned())
+    }
+
+    /// Returns the address under which the sender of a form reaches the console, without a final slash.
+    pub(super) fn address(&self, headers: &HeaderMap) -> String {
+        let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+        let prefix = match self.0.as_str() {
+            "" => text("x-forwarded-prefix").unwrap_or_default(),
+            own => own,
+        };
+        format!(
+            "{}{}",
+            text("origin").unwrap_or_default(),
+            prefix.trim_end_matches('/')
+        )
     }
 
     /// Removes the prefix, if the proxy has left it.

@@ -12,6 +12,7 @@ use datafusion::arrow::datatypes::DataType;
 use tokio::task::block_in_place;
 
 use super::case_rows::{CaseRow, CaseRows};
+use super::case_usage::add_usage_columns;
 use super::error::{PageError, describe_error, render};
 use super::filter::{CONDITION, Choices, PageFilter};
 use super::frame::{Frame, url};
@@ -372,6 +373,7 @@ impl CaseSelection {
             None => Cell::text("not judged"),
         });
         table.insert_column(1, "governed?", verdicts);
+        add_usage_columns(&mut table, &self.view, &ids).await?;
 
         let mut params = frame.params_except(|name| name.ends_with("-page"));
         params.push(("format", "excel"));

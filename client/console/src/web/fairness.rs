@@ -340,10 +340,11 @@ impl FairnessPage {
         view: &View,
         frame: &Frame,
     ) -> anyhow::Result<()> {
-        let analyses = SavedAnalysis::read_all(folder).unwrap_or_else(|error| {
-            self.error = Some(format!("{error:#}"));
-            Vec::new()
-        });
+        let analyses =
+            SavedAnalysis::in_force(&view.snapshot.settings, folder).unwrap_or_else(|error| {
+                self.error = Some(format!("{error:#}"));
+                Vec::new()
+            });
         let analyses: Vec<_> = analyses
             .into_iter()
             .map(|saved| (saved.stored(&view.snapshot).unwrap_or_default(), saved))

@@ -14,7 +14,7 @@ use candor_records::zone::Zone;
 use super::error::PageError;
 use super::form::{FormState, InvalidInput, RejectedForm};
 use super::origin::cookie;
-use super::range::Range;
+use super::range::{ALL_TIME_KEY, Range};
 use super::{Shared, navigation};
 use crate::sql::saved::{self, ParameterError};
 
@@ -42,7 +42,7 @@ tokio::task_local! {
 }
 
 /// The context of the request that is being answered.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Frame {
     /// `None` if nobody is signed in.
     pub(crate) identity: Option<Identity>,
@@ -58,6 +58,7 @@ pub(crate) struct Frame {
     refused: Option<RejectedForm>,
 }
 
+#[derive(Clone)]
 pub(crate) struct Identity {
     pub(crate) tenant: String,
     pub(crate) user: String,
@@ -125,6 +126,23 @@ impl Frame {
     /// Returns the frame of this task's request, or an empty one outside a request.
     pub(crate) fn current() -> Arc<Self> {
         FRAME.try_with(Arc::clone).unwrap_or_default()
+    }
+
+    /// Makes this the current frame while a page is rendered.
+    pub(super) async fn scope<F: Future>(self: Arc<Self>, page: F) -> F::Output {
+        FRAME.scope(self, page).await
+    }
+
+    pub(super) fn has_chosen_range(&self) -> bool {
+        RANGE_PARAMS.iter().any(|name| !self.param(name).is_empty())
+    }
+
+    /// Returns the frame of a page that opens on another range than all time.
+    pub(super) fn with_default_range(&self, range: Range) -> Arc<Self> {
+        Arc::new(Self {
+            range,
+            ..self.clone()
+        })
     }
 
     /// Returns the value of a URL parameter, which is empty if it is absent.
@@ -229,9 +247,9 @@ impl Frame {
         url(&self.path, &self.params_except(|name| name == param))
     }
 
-    /// Adds the time range to a URL of the console.
+    /// Adds the time range that the user chose to a URL of the console.
     pub(crate) fn link(&self, url: &str) -> String {
-        if self.range.key.is_empty() {
+        if self.range.key.is_empty() || !self.has_chosen_range() {
             return url.to_owned();
         }
         let separator = if url.contains('?') { '&' } else { '?' };
@@ -241,7 +259,9 @@ impl Frame {
     /// Returns the URL of this page for another range.
     pub(crate) fn with_range(&self, key: &str) -> String {
         let mut params = self.without_range();
-        params.push(("range", key));
+        // The overview has another default.
+        let is_explicit = key.is_empty() && self.path == "/";
+        params.push(("range", if is_explicit { ALL_TIME_KEY } else { key }));
         url(&self.path, &params)
     }
 

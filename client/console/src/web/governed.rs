@@ -3,7 +3,7 @@
 use askama::Template;
 use candor_records::mandate::{Question, Rating};
 
-use super::frame::url;
+use super::frame::{Frame, url};
 use super::unit::{float, format_thousands, pluralize};
 use crate::governance::{GOVERNED, Tally};
 
@@ -14,6 +14,8 @@ const WIDTH_MIN: f64 = 1.5;
 #[template(path = "governed.html")]
 pub(super) struct GovernedBar {
     total: String,
+    /// The name of the time range, unless that is all time.
+    range: Option<String>,
     /// The worst answer first.
     parts: Vec<Part>,
 }
@@ -50,6 +52,7 @@ impl GovernedBar {
         let total: usize = counts.iter().map(|(_, cases)| cases).sum();
         let shared_width = 100.0 - WIDTH_MIN * float(counts.len());
 
+        let range = &Frame::current().range;
         let mut parts = Vec::new();
         let mut left = 0.0;
         for (answer, cases) in counts {
@@ -66,13 +69,17 @@ impl GovernedBar {
                 left,
                 width,
                 text: format!("{} {words}", format_thousands(&cases.to_string())),
-                url: url("/findings", &[("answer", answer.name())]),
+                url: url(
+                    "/findings",
+                    &[("answer", answer.name()), ("range", &range.key)],
+                ),
             });
             left += width;
         }
 
         (total > 0).then(|| Self {
             total: pluralize(total, "case"),
+            range: (!range.key.is_empty()).then(|| range.label.clone()),
             parts,
         })
     }

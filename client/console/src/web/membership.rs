@@ -80,6 +80,14 @@ pub(super) fn percent_encode(text: &str, is_plain: impl Fn(u8) -> bool) -> Strin
     text.bytes().map(encode).collect()
 }
 
+/// Returns the right to record that the holder of these roles needs.
+pub(super) fn right_for(roles: &BTreeSet<Role>) -> Option<&'static str> {
+    if WRITING_ROLES.iter().any(|role| roles.contains(role)) {
+        return Some("write");
+    }
+    (!roles.is_empty()).then_some("append")
+}
+
 fn roles_of<'g>(groups: impl Iterator<Item = &'g Group>) -> BTreeSet<Role> {
     let names = groups.flat_map(|group| &group.roles);
     names.filter_map(|name| Role::named(name)).collect()
@@ -110,11 +118,7 @@ impl Access {
         let roles = roles_of(own());
         let reads_contents = own().any(|group| group.contents);
         let mut rights = vec![if reads_contents { "audit" } else { "entries" }];
-        if WRITING_ROLES.iter().any(|role| roles.contains(role)) {
-            rights.push("write");
-        } else if !roles.is_empty() {
-            rights.push("append");
-        }
+        rights.extend(right_for(&roles));
         Some(Self { roles, rights })
     }
 }

@@ -2,7 +2,7 @@
 //! token.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
@@ -11,7 +11,7 @@ use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::{from_fn, from_fn_with_state, map_response};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
-use candor_client::{Poller, Story};
+use candor_client::{Client, Poller, Story};
 use candor_ledger::time::Micros;
 use candor_runtime::now;
 use parking_lot::Mutex;
@@ -25,6 +25,7 @@ mod base_path;
 mod buckets;
 mod case;
 mod case_rows;
+mod case_usage;
 mod cases;
 mod chart;
 mod dashboards;
@@ -37,6 +38,7 @@ mod figures;
 mod filter;
 mod finding;
 mod findings;
+
 mod form;
 pub(crate) mod frame;
 mod governed;
@@ -51,6 +53,7 @@ mod oidc;
 mod origin;
 mod overview;
 mod panels;
+mod people;
 mod prepare;
 mod prices;
 mod queries;
@@ -121,6 +124,8 @@ struct Console {
     folder: PathBuf,
     config: PathBuf,
     sessions: Sessions,
+    /// The administrator whom the printed link signs in, in place of the console's own actor.
+    link_client: OnceLock<Client>,
     /// The OIDC provider, if single sign-on is enabled.
     provider: Option<Provider>,
     health: Mutex<Health>,
@@ -172,6 +177,7 @@ pub(crate) async fn serve(
     mut options: ServerOptions,
     listener: Listener,
     with_sign_in_link: bool,
+    link_token_file: Option<PathBuf>,
 ) -> anyhow::Result<()> {
     let bucket = options.bucket.take();
     let console = Arc::new(Console::new(options, with_sign_in_link)?);
@@ -184,6 +190,9 @@ pub(crate) async fn serve(
     }
 
     console.monitor.start(&console.replica)?;
+    if let Some(path) = &link_token_file {
+        session::adopt_link_token(&console, path).await?;
+    }
 
     let url = listener.url()?;
     console.monitor.listener.get_or_init(|| url.clone());
@@ -268,6 +277,7 @@ fn pages(console: &Arc<Console>) -> Router {
         .route("/reports/policy", get(handover::policy))
         .route("/reports/verifier", get(handover::verifier))
         .merge(models::routes())
+        .merge(people::routes())
         .merge(tasks::routes())
         .merge(navigation::redirects())
         .route("/style.css", get(style))
@@ -322,6 +332,7 @@ impl Console {
             folder: options.folder,
             config: options.config,
             sessions: Sessions::new(with_sign_in_link),
+            link_client: OnceLock::new(),
             provider: options.provider,
             health: Mutex::default(),
             analyses: fairness::AnalysisRuns::default(),

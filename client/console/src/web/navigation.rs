@@ -39,6 +39,7 @@ pub(crate) const GROUPS: [(&str, &[NavigationItem]); 4] = [
     ("Ledger", &[
         item("/integrity", "Integrity", "M12 3l8 3v6q0 6-8 9q-8-3-8-9V6zM9 12l2 2l4-4"),
         item("/queries", "Explore", "M4 6l6 6l-6 6M13 18h7"),
+        item("/people", "People", "M9 4a4 4 0 1 0 0 8a4 4 0 0 0 0-8M2 21q0-6 7-6t7 6M17 5q4 3 0 6M19 15q3 2 3 6"),
         item("/settings", "Settings", "M4 7h9M17 7h3M4 17h3M11 17h9M13 4h4v6h-4zM7 14h4v6H7z"),
     ]),
 ];

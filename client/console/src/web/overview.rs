@@ -3,6 +3,7 @@
 use askama::Template;
 use axum::extract::State;
 use candor_ledger::escape::escaped;
+use candor_records::findings::Kind;
 use candor_records::mandate::Rating;
 use tokio::task::block_in_place;
 
@@ -13,14 +14,21 @@ use super::figures::Figures;
 use super::frame::Frame;
 use super::governed::{GovernedBar, lacks_only_approvals};
 use super::panels::Tile;
+use super::range::Range;
 use super::session::User;
 use super::unit::{format_thousands, format_time, pluralize, with_plain_times};
+use super::verdicts::selected_period;
 use super::view::View;
 use super::{Console, Shared};
+use crate::findings::Disposition;
+use crate::governance::{GOVERNED, Verdicts};
 use crate::numbering::Numbering;
 use crate::replica::expired_cases::ExpiredCases;
 use crate::replica::{CheckResult, Snapshot};
 use crate::reports::verdict::{Verdict, governed};
+
+/// The range on which the page opens, if that has any case.
+const RECENT: &str = "90d";
 
 const EXPIRY_URL: &str = "/retention#expiry";
 
@@ -33,6 +41,7 @@ struct OverviewPage {
     bar: Option<GovernedBar>,
     /// Whether nothing has been recorded yet.
     is_new: bool,
+    has_approval: bool,
     /// The cases that have expired, such as `2 cases`, if any have.
     expired: Option<String>,
     tiles: Vec<Tile>,
@@ -55,10 +64,27 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
         });
     }
 
-    let (view, judge, tally) = console
-        .query_verdicts(|verdicts| verdicts.tally(None))
-        .await?;
+    let mut frame = Frame::current();
+    if !frame.has_chosen_range() {
+        let recent = Range::parse(RECENT, &frame.zone)?;
+        let period = Some(recent.period());
+        let (_, _, tally) = console
+            .query_verdicts(|verdicts| verdicts.tally(period))
+            .await?;
+        if tally.has_cases() {
+            frame = frame.with_default_range(recent);
+        }
+    }
+    frame
+        .scope(Box::pin(figures_page(&console, attention, unaltered)))
+        .await
+}
+
+async fn figures_page(console: &Console, attention: Attention, unaltered: Verdict) -> PageResult {
     let frame = Frame::current();
+    let select =
+        |verdicts: &Verdicts<'_>| Ok((verdicts.tally(selected_period())?, verdicts.tally(None)?));
+    let (view, judge, (tally, of_all_time)) = console.query_verdicts(select).await?;
     let figures = Figures::load_with_reviews(&view, &frame.range).await?;
 
     let awaits_first_approval = !judge.models.has_approval() && lacks_only_approvals(&tally);
@@ -73,12 +99,17 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
     } else {
         governed(&tally, view.tables.is_pruned())
     };
+    if !awaits_first_approval {
+        let hidden = of_all_time.count(GOVERNED, Rating::No) - tally.count(GOVERNED, Rating::No);
+        note_violations(&mut governed, console, hidden);
+    }
     let expired = note_expired_cases(&mut governed, &view.snapshot);
 
     render(&OverviewPage {
         attention,
         verdicts: vec![unaltered, completeness(&view)?, governed],
-        is_new: bar.is_none() && expired.is_none(),
+        is_new: !of_all_time.has_cases() && view.snapshot.expiries.removed.is_empty(),
+        has_approval: judge.models.has_approval(),
         expired,
         bar,
         tiles: vec![
@@ -101,9 +132,48 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
     })
 }
 
+/// Tells open violations from closed ones. `hidden` counts the cases outside the time range.
+fn note_violations(governed: &mut Verdict, console: &Console, hidden: u64) {
+    let mut open = 0_u64;
+    let mut closed = 0_u64;
+    for status in console
+        .monitor
+        .store()
+        .all()
+        .filter(|status| status.finding.facts.kind == Kind::Violation)
+    {
+        match status.state() {
+            Disposition::Open => open += 1,
+            Disposition::Resolved | Disposition::Accepted => closed += 1,
+            Disposition::Cleared => {}
+        }
+    }
+
+    if governed.passed == Some(false) && open == 0 && closed > 0 {
+        governed.passed = None;
+        "No, but every violation was dealt with.".clone_into(&mut governed.answer);
+    }
+    if open + closed > 0 {
+        let text = format!(
+            "Findings on violations, of all time: {open} open, {closed} resolved or accepted."
+        );
+        governed.add_reason(text, Some("/findings?kind=violation".to_owned()));
+    }
+    if hidden > 0 {
+        let text = format!(
+            "Outside this time range, {} broke the rules.",
+            pluralize(hidden, "case")
+        );
+        governed.add_reason(text, Some("/findings?answer=no".to_owned()));
+    }
+}
+
 /// Keeps expiry from improving the verdict "Governed?". Returns the number of expired cases in words.
 fn note_expired_cases(governed: &mut Verdict, snapshot: &Snapshot) -> Option<String> {
-    let expired = ExpiredCases::of(snapshot).sums();
+    let range = &Frame::current().range;
+    let expired = ExpiredCases::of(snapshot)
+        .within(range.since, range.until)
+        .sums();
     let text = expired.note()?;
     if governed.passed == Some(true) && expired.ungoverned > 0 {
         governed.passed = None;
@@ -228,7 +298,7 @@ fn completeness_verdict(sums: &Numbering, unnumbered: u64) -> Verdict {
         }
         let text = format!(
             "{} of decisions and calls came without a sequence number, so the ledger cannot show \
-             whether any are missing.",
+             whether any are missing. The gateway and the buffered SDK number theirs.",
             pluralize(unnumbered, "record")
         );
         verdict.add_reason(text, None);

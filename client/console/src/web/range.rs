@@ -23,6 +23,9 @@ const fn preset(key: &'static str, label: &'static str, hours: Option<u64>) -> R
     RangePreset { key, label, hours }
 }
 
+/// Selects all time on a page that has another default.
+pub(super) const ALL_TIME_KEY: &str = "all";
+
 const ALL_TIME: RangePreset = preset("", "All time", None);
 
 pub(crate) const PRESETS: [RangePreset; 7] = [
@@ -66,6 +69,9 @@ impl Range {
     }
 
     pub(super) fn parse(key: &str, zone: &Zone) -> anyhow::Result<Self> {
+        if key == ALL_TIME_KEY {
+            return Ok(Self::default());
+        }
         if let Some((since, until)) = key.split_once("..") {
             return Self::between(since, until, zone);
         }

@@ -84,7 +84,7 @@ pub(super) async fn report(
             "category" => args.filter.category = text,
             "include" => args.include.push(value),
             "contents" => args.contents = true,
-            "check" => shows_verdict = true,
+            "check" => shows_verdict = !value.is_empty(),
             "no_proof" => args.no_proof = true,
             "disclose" => {
                 let disclosure = Disclosure::from_str(&value, false);

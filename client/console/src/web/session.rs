@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
 use askama::Template;
 use axum::Form;
 use axum::extract::{FromRequestParts, Query, State};
@@ -35,7 +36,7 @@ const CALLER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The active sessions, by the secret in their cookie.
 pub(super) struct Sessions {
     open: Mutex<BTreeMap<String, Session>>,
-    /// The code of the `--link` URL, which signs in with the console's own token.
+    /// The code of the `--link` URL.
     link: Option<String>,
 }
 
@@ -86,9 +87,15 @@ pub(super) async fn sign_in_page(
 ) -> Result<Response, PageError> {
     let is_valid = console.sessions.link.is_some() && params.code == console.sessions.link;
     if is_valid {
-        let client = console.replica.client.clone();
-        let name = own_name(&console);
+        let client = console
+            .link_client
+            .get()
+            .unwrap_or(&console.replica.client)
+            .clone();
         let caller = caller(&client).await;
+        let name = caller
+            .as_ref()
+            .map_or_else(|| own_name(&console), |caller| caller.actor.clone());
         let secure = secure_attribute(&headers);
         return Ok((
             console.sessions.open(client, caller, name, None, secure),
@@ -143,6 +150,23 @@ pub(super) async fn sign_out(State(console): Shared, headers: HeaderMap) -> Redi
         console.searches.end(&session.form_token);
     }
     Redirect::to("/sign-in")
+}
+
+/// Lets the printed link sign in with this token. One of release 0.3.0 cannot read the records, and
+/// one can have been revoked. The link then keeps the console's own actor.
+pub(super) async fn adopt_link_token(console: &Console, path: &Path) -> anyhow::Result<()> {
+    let token = std::fs::read_to_string(path)
+        .with_context(|| format!("cannot read `{}`", path.display()))?;
+    let holder = console.replica.client.caller_as(Some(token.trim())).await;
+    match holder.map_err(anyhow::Error::from) {
+        Ok(Some(holder)) if holder.may("audit") => {
+            let client = client(console, token.trim()).await?;
+            console.link_client.get_or_init(|| client);
+            Ok(())
+        }
+        Err(error) if !is_token_refused(&error) => Err(error),
+        _ => Ok(()),
+    }
 }
 
 /// Returns a token's actor and rights, if the nodes tell them.
@@ -253,6 +277,16 @@ impl Sessions {
     fn find_unexpired(&self, secret: &str) -> Option<Session> {
         let session = self.open.lock().get(secret).cloned();
         session.filter(|session| session.since.elapsed() < SESSION_LIFETIME)
+    }
+
+    /// Ends an actor's sessions at once. Other consoles notice at their next check.
+    pub(super) fn end_all_of(&self, actor: &str) {
+        self.open.lock().retain(|_, session| {
+            session
+                .caller
+                .as_ref()
+                .is_none_or(|caller| caller.actor != actor)
+        });
     }
 
     /// Makes every session older.

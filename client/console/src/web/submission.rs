@@ -26,9 +26,7 @@ use super::refusal::{SubmittedFields, is_upload};
 use super::session::{User, new_secret};
 use super::status::Status;
 use super::upload::{self, Upload};
-
-/// The decision ID under which changes of settings and retention runs are recorded.
-pub(super) const TASKS_CASE: &str = "console-tasks";
+use crate::task_log::TASKS_CASE;
 
 /// How long a result is remembered. No session lasts longer.
 const LIFETIME: Duration = Duration::from_hours(12);

@@ -45,7 +45,7 @@ pub(super) struct VerdictCounts {
 /// The number of cases with each answer to a question.
 struct QuestionCounts {
     question: Question,
-    counts: [Count; Rating::ALL.len()],
+    counts: [Count; Rating::OF_QUESTIONS.len()],
 }
 
 struct Count {
@@ -68,6 +68,7 @@ impl QuestionCounts {
                 is_zero: cases == 0,
                 class: match answer {
                     Rating::Yes => "ok",
+                    Rating::NotRequired => "neutral",
                     Rating::No if question.is_binding() => "bad",
                     _ => "warn",
                 },
@@ -77,7 +78,7 @@ impl QuestionCounts {
 
         let answers = Question::ALL.map(|question| Self {
             question,
-            counts: Rating::ALL.map(|answer| count(question, answer)),
+            counts: Rating::OF_QUESTIONS.map(|answer| count(question, answer)),
         });
         answers.into()
     }
@@ -102,7 +103,7 @@ impl VerdictCounts {
 }
 
 /// Returns the page's time range, or `None` for all time.
-fn selected_period() -> Option<Span> {
+pub(super) fn selected_period() -> Option<Span> {
     let range = &Frame::current().range;
     if range.key.is_empty() {
         return None;
@@ -128,7 +129,7 @@ pub(super) async fn page(console: &Console) -> PageResult {
     let question = Question::ALL
         .into_iter()
         .find(|question| question.name() == frame.param("question"));
-    let answer = Rating::ALL
+    let answer = Rating::OF_QUESTIONS
         .into_iter()
         .find(|rating| rating.name() == frame.param("answer"))
         .unwrap_or(Rating::No);

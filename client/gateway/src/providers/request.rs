@@ -12,6 +12,7 @@ use super::api::Api;
 use super::endpoint::{Endpoint, Operation};
 use super::fields::{Fields as _, record_name};
 use super::history::History;
+use super::output_schema::forced_tool;
 use super::provider::{RequestFacts, ResponseFormat};
 use super::repeatable::{CACHE_OFF, NOT_UNDERSTOOD};
 use super::response::ParsedResponse;
@@ -34,6 +35,8 @@ pub(crate) struct ParsedRequest {
     /// The session or conversation that the client names, as it was sent.
     pub(crate) session: Option<String>,
     pub(crate) history: History,
+    /// Its only tool, if the model must call it.
+    pub(crate) forced_tool: Option<String>,
     /// The ID of the stored response that the path names.
     pub(crate) stored_response: Option<String>,
     /// The reason why the call bypasses the cache, or `None` if it is cacheable. Callers see it in
@@ -117,6 +120,7 @@ impl ParsedRequest {
             further_names: names.collect(),
             session: session_id(headers, &endpoint, &body),
             history: facts.history,
+            forced_tool: forced_tool(&body).and_then(record_name),
             stored_response: match endpoint.resource() {
                 ["interactions" | "responses", id, ..]
                     if !matches!(*id, "compact" | "input_tokens") =>

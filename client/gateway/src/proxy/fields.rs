@@ -150,6 +150,12 @@ impl Call {
             .take(TOOLS_MAX)
             .map(|tool| format!("{:.TOOL_NAME_LEN_MAX$}", tool.name))
             .collect();
+        let forced = self.parsed.forced_tool.as_ref();
+        let is_schema = !tools.is_empty()
+            && parsed
+                .tool_calls
+                .iter()
+                .all(|tool| Some(&tool.name) == forced);
         let expected_checksum = if outcome.other_weights.is_some() {
             self.route.settings.model_checksum.as_ref()
         } else {
@@ -168,6 +174,7 @@ impl Call {
         non_null_fields(record_fields! {
             AMENDED: self.added_usage_option.then_some(true),
             CANDOR_ACTION: marks::for_answer(parsed.output_text(), requests),
+            CANDOR_SCHEMA: is_schema.then_some(true),
             EXPECTED_CHECKSUM: expected_checksum,
             FINGERPRINT: fingerprint,
             FINISH_REASONS: (!parsed.finish_reasons.is_empty()).then_some(&parsed.finish_reasons),

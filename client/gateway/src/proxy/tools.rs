@@ -8,7 +8,7 @@ use crate::copies::marks;
 use crate::gateway::Gateway;
 use crate::journal::PendingRecord;
 use crate::json::{non_null_fields, record_fields};
-use crate::providers::{ParsedResponse, ToolResult};
+use crate::providers::{ParsedResponse, ToolResult, is_validation_result};
 use crate::proxy::call::Call;
 use crate::proxy::contents::{RawContent, fit};
 use crate::trace::{RequestedTool, ToolState, new_span_id};
@@ -107,10 +107,14 @@ impl Call {
         let (contents, is_complete) = fit(contents);
 
         let request = tool.request.as_ref();
+        let is_forced =
+            request.is_some_and(|request| Some(&request.name) == self.parsed.forced_tool.as_ref());
+        let is_schema = is_forced && is_validation_result(&tool.result.content);
         let mut record = non_null_fields(record_fields! {
             ARGS_HASH: request.map(|request| request.arguments.to_string()),
             CALL_ID: tool.id,
             CANDOR_ACTION: marks::for_tool(Some(tool.arguments), Some(&tool.result.content)),
+            CANDOR_SCHEMA: is_schema.then_some(true),
             CAPTURE: CaptureMethod::Gateway.name(),
             CONTENTS: (!is_complete).then_some("partial"),
             GATEWAY_CALLER: self.actor,

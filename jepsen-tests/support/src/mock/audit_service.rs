@@ -198,6 +198,11 @@ impl MockCluster {
     ) -> Result<audit::ListLifecycleResponse, Status> {
         self.enter("list", None)?;
 
+        // The mock has one tenant, so it knows no subject of the form `TENANT/SUBJECT`.
+        if list.subject.starts_with('_') {
+            return Err(self.refused(ErrorCode::UnknownFingerprint));
+        }
+
         let subject = Subject::parse(&list.subject).unwrap();
         let tenant = match subject {
             Subject::Ledger => "",

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use candor_ledger::canonical::Value;
-use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::entry::{Entry, Model, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::{Role, Roles};
 use candor_ledger::time::Micros;
@@ -13,6 +13,7 @@ use super::judgement::Answer;
 use super::reading::Reading;
 use super::{Mandate, is_not_after, seconds};
 use crate::json;
+use crate::privacy::ERASABLE_FIELDS_ROLE;
 use crate::schema::{ModelEvent, RecordKind, field};
 use crate::view::{Record, Revision};
 
@@ -35,6 +36,8 @@ pub struct Approvals {
     /// The events by model name and version, in the order in which they occurred.
     models: BTreeMap<String, BTreeMap<String, Vec<Event>>>,
     roles: Roles,
+    /// The tenant's earlier lists of approvers, each under the entry that replaced it.
+    former_approvers: BTreeMap<Seq, Vec<String>>,
     prefers_roles: bool,
     is_partial: bool,
     revision: Revision,
@@ -46,6 +49,8 @@ pub(super) struct Event {
     pub(super) actor: String,
     pub(super) artifact: Option<String>,
     pub(super) mandate: Option<Result<Mandate, String>>,
+    /// Whether it has no mandate, and so requires nothing.
+    pub(super) is_plain: bool,
     /// The time of the entry.
     pub(super) recorded: Micros,
     /// The time at which it occurred, as stated.
@@ -98,6 +103,34 @@ impl Approvals {
         }
     }
 
+    /// Assumes that an accepted approver had approved these terms before any other entry.
+    pub(super) fn assuming(
+        model: &Model,
+        mandate: Mandate,
+        artifact: Option<String>,
+        approver: &str,
+    ) -> Self {
+        let approval = Event {
+            seq: Seq(0),
+            actor: approver.to_owned(),
+            artifact,
+            mandate: Some(Ok(mandate)),
+            is_plain: false,
+            recorded: Micros(0),
+            time: Micros(0),
+            kind: Some(ModelEvent::DeploymentApproved),
+            evaluations: Vec::new(),
+            document: None,
+            mandate_text: None,
+            is_ingested: false,
+        };
+
+        let mut approvals = Self::default();
+        let versions = approvals.models.entry(model.name.clone()).or_default();
+        versions.insert(model.version.clone(), vec![approval]);
+        approvals
+    }
+
     /// Declares that early entries are missing, so that the lack of an approval proves nothing.
     pub fn set_partial(&mut self) {
         self.is_partial = true;
@@ -107,6 +140,15 @@ impl Approvals {
     /// of the role `approve`. Otherwise an approver needs both the role and a place in the list.
     pub fn prefer_roles(&mut self) {
         self.prefers_roles = true;
+    }
+
+    /// Keeps each earlier list of approvers in force for the approvals before the entry that
+    /// replaced it, so that editing the list does not change the past.
+    #[doc(hidden)]
+    pub fn set_former_approvers(&mut self, lists: BTreeMap<Seq, Vec<String>>) {
+        if self.revision >= Revision::V4 {
+            self.former_approvers = lists;
+        }
     }
 
     /// Returns the tenant's roles.
@@ -407,7 +449,7 @@ impl Approvals {
         self.prefers_roles
     }
 
-    pub(super) fn revision(&self) -> Revision {
+    pub(crate) fn revision(&self) -> Revision {
         self.revision
     }
 }
@@ -420,12 +462,17 @@ impl Event {
             .map(|(metric, passed)| (metric.to_owned(), passed));
         let mandate = record.get(field::MANDATE).and_then(Value::as_object);
 
+        // A mandate with prose is among the erasable fields, where no verdict can read it.
+        let may_have_terms =
+            record.has(field::MANDATE) || record.body.content.contains_key(ERASABLE_FIELDS_ROLE);
+
         Some(Self {
             seq: entry.seq,
             actor: entry.actor.clone(),
             artifact: record.get(field::ARTIFACT).map(str::to_owned),
             mandate: mandate
                 .map(|terms| Mandate::parse_under(revision, &json::from_canonical(terms).into())),
+            is_plain: revision >= Revision::V4 && !may_have_terms,
             recorded: entry.time,
             time: record.occurred(),
             kind: ModelEvent::parse(record.get(field::MODEL_EVENT.text())?),
@@ -439,6 +486,10 @@ impl Event {
     /// Returns the mandate, if there is a valid one.
     pub(super) fn terms(&self) -> Option<&Mandate> {
         self.mandate.as_ref()?.as_ref().ok()
+    }
+
+    pub(super) fn has_known_terms(&self) -> bool {
+        self.is_plain || self.terms().is_some()
     }
 
     pub(super) fn author(&self) -> Author<'_> {

@@ -40,7 +40,7 @@ pub struct GrowingCase {
     /// Each use that occurred later than all before it.
     latest_uses: Vec<(Micros, Seq)>,
     own_calls: OwnCalls,
-    stops: BTreeSet<Seq>,
+    reviews: BTreeSet<Seq>,
     /// The records before the first stop that state a later time. The last review decides on them.
     dated_after_stop: Vec<Seq>,
     /// The first decision and the first call with each span ID.
@@ -177,8 +177,8 @@ impl GrowingCase {
             if latest.is_none_or(|(time, _)| *time < member.occurred) {
                 self.latest_uses.push((member.occurred, seq));
             }
-        } else if is_stop(record) {
-            self.stops.insert(seq);
+        } else if record.is_a(RecordKind::Review) {
+            self.reviews.insert(seq);
         }
 
         let is_active = class.is_active();
@@ -246,14 +246,14 @@ impl GrowingCase {
         let requesters = spans.filter_map(|span| self.by_span.get(span));
         needed.extend(requesters.flat_map(BTreeMap::values));
 
-        // An older tool call needs the stops of its time, and a stop needs what it has stopped.
-        if !self.stops.is_empty() {
+        // An older tool call needs the stops of its time, and a review needs its decision.
+        if !self.reviews.is_empty() {
             let older = self.affected.range(..start);
             needed.extend(older.flat_map(|seq| self.before(*seq)));
 
             let older = needed.range(..start).copied();
-            let stops: Vec<_> = older.filter(|seq| self.stops.contains(seq)).collect();
-            needed.extend(stops.into_iter().flat_map(|seq| self.before(seq)));
+            let reviews: Vec<_> = older.filter(|seq| self.reviews.contains(seq)).collect();
+            needed.extend(reviews.into_iter().flat_map(|seq| self.before(seq)));
         }
 
         // Without its decision, a step would hold the reviews to terms of its own.

@@ -6,18 +6,18 @@ use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::Role;
 
 use super::approvals::Approvals;
-use super::approvals::duties::{Author, Standing, deciders};
+use super::approvals::duties::{Author, Standing};
 use super::judgement::Answer::{self, No, NotEvidenced, Yes};
 use super::judgement::Finding;
 use super::judgement::Question::WithinBounds;
-use super::uses::ModelUse;
+use super::uses::{ModelUse, all_deciders};
 use crate::label::Label;
 use crate::review::{self, Review, ReviewAction};
 use crate::schema::{RecordKind, Status, field};
 use crate::view::{Record, Revision, value_text};
 
 /// The words in an outcome's action which say that the decision was not carried out.
-const HALTED: [&str; 11] = [
+pub(super) const HALTED: [&str; 11] = [
     "aborted",
     "canceled",
     "cancelled",
@@ -56,6 +56,7 @@ pub(super) fn objections(
 
     let by_seq: BTreeMap<_, _> = uses
         .iter()
+        .filter(|model_use| model_use.is_answered)
         .map(|model_use| (model_use.record.entry.seq, model_use))
         .collect();
     let reviews = review::collect(records.iter().copied());
@@ -104,12 +105,7 @@ fn ignored_stops(
         return Vec::new();
     };
 
-    let mut actors: Vec<_> = uses
-        .iter()
-        .flat_map(|model_use| deciders(model_use.record))
-        .collect();
-    actors.sort_unstable();
-    actors.dedup();
+    let actors = all_deciders(uses);
     let standing =
         |review: &Review<'_>| approvals.standing(Author::of(review.record), Role::Review, &actors);
 
@@ -235,7 +231,7 @@ fn judge_outcome(outcome: Record<'_>, stop: &Review<'_>) -> Option<(Answer, Stri
     Some((NotEvidenced, what))
 }
 
-fn words(text: &str) -> Vec<String> {
+pub(super) fn words(text: &str) -> Vec<String> {
     text.split(|char: char| !char.is_alphanumeric())
         .filter(|word| !word.is_empty())
         .map(str::to_lowercase)

@@ -15,9 +15,10 @@ use super::judgement::Question::{Approved, Authorised, Reconstructable, Usual, W
 use super::judgement::{Answer, Finding, Judgement, Question, Rating};
 use super::reading::Reading;
 use super::uses::{ModelUse, guardrails, mandates, uses};
-use super::{Bound, Mandate, interventions, seconds, tools};
+use super::{Bound, Mandate, interventions, outcomes, seconds, tools};
 use crate::case::Case;
 use crate::privacy::ERASABLE_FIELDS_ROLE;
+use crate::retraction::is_undated_import;
 use crate::schema::{RecordKind, field};
 use crate::view::{Record, Revision, value_text};
 use crate::{fields, retraction};
@@ -109,7 +110,7 @@ pub fn judge_under(
             finding.set_as_stated();
         }
 
-        let is_yes = |finding: &Finding| finding.answer == Yes || !finding.question.is_binding();
+        let is_yes = |finding: &Finding| finding.is_satisfied() || !finding.question.is_binding();
         if retracted.is_empty() && findings.iter().all(is_yes) {
             retracted.extend(own_retraction(revision, case, approvals, approvers));
         }
@@ -216,7 +217,10 @@ fn apply_stricter(findings: &mut Vec<Finding>, stricter: Vec<Finding>, note_viol
     }
 
     let mut unconfirmed = BTreeSet::new();
-    for mut strict_finding in stricter.into_iter().filter(|finding| finding.answer != Yes) {
+    for mut strict_finding in stricter
+        .into_iter()
+        .filter(|finding| !finding.is_satisfied())
+    {
         let stated = worst
             .get(&slot(&strict_finding))
             .copied()
@@ -238,7 +242,7 @@ fn apply_stricter(findings: &mut Vec<Finding>, stricter: Vec<Finding>, note_viol
         findings.push(strict_finding);
     }
 
-    findings.retain(|finding| finding.answer != Yes || !unconfirmed.contains(&slot(finding)));
+    findings.retain(|finding| !finding.is_satisfied() || !unconfirmed.contains(&slot(finding)));
 }
 
 fn sort_key(finding: &Finding) -> (Question, Seq, &str) {
@@ -320,7 +324,12 @@ impl<'a> Judge<'a> {
                 self.push(finding);
             }
         }
-        for model_use in &uses {
+        if self.revision >= Revision::V4 {
+            for finding in outcomes::objections(self.records, &uses, approvals) {
+                self.push(finding);
+            }
+        }
+        for model_use in uses.iter().filter(|model_use| model_use.is_answered) {
             self.check_approved(model_use, approvals);
             if !model_use.is_step {
                 self.check_authorised(model_use, approvers);
@@ -370,6 +379,30 @@ impl<'a> Judge<'a> {
             let recorded = seconds(approval.recorded);
             finding.reason = format!("{reason}, but the approval was recorded later, {recorded}");
             finding.set_as_stated();
+        } else if self.revision >= Revision::V4 && is_undated_import(record) {
+            finding.reason = format!("{reason}, but the record was imported without a time");
+            finding.set_as_stated();
+        }
+        self.push(finding);
+    }
+
+    /// Answers a question on which the approval states no term.
+    fn answer_unstated(
+        &mut self,
+        question: Question,
+        record: Record<'_>,
+        approval: Seq,
+        reason: &str,
+    ) {
+        let mut finding = Finding::new(
+            question,
+            NotEvidenced,
+            record,
+            &[approval],
+            reason.to_owned(),
+        );
+        if self.revision >= Revision::V4 {
+            finding.set_not_required();
         }
         self.push(finding);
     }
@@ -483,13 +516,17 @@ impl<'a> Judge<'a> {
             .filter(|mandate| !mandate.authorities.is_empty())
         {
             self.check_authorities(record, mandate, approval.seq);
-        } else {
+        } else if self.revision < Revision::V4 || !approval.has_known_terms() {
             let reason = "the approval names no authorities";
             self.add(Authorised, NotEvidenced, record, cites, reason);
         }
 
         let actor = &record.entry.actor;
-        let reason = format!("`{approver}` approved, and `{actor}` may decide");
+        let reason = if approval.terms().is_some_and(Mandate::limits_deciders) {
+            format!("`{approver}` approved, and `{actor}` may decide")
+        } else {
+            format!("`{approver}` approved, and did not limit who may decide")
+        };
         self.answer_yes_by_default(Authorised, model_use, cites, &reason);
     }
 
@@ -501,11 +538,16 @@ impl<'a> Judge<'a> {
         let applicable = || mandate.authorities_for(record);
         let under = stated.map_or(String::new(), |name| format!(" under `{name}`"));
 
-        if !applicable().any(|authority| authority.decide.contains(actor)) {
+        if mandate.limits_deciders()
+            && !applicable().any(|authority| authority.decide.contains(actor))
+        {
             let reason = format!("`{actor}` may not decide{under}");
             self.add(Authorised, No, record, &[approval], reason);
         }
 
+        if !mandate.limits_reviewers() {
+            return;
+        }
         self.check_reviewers(
             record,
             approval,
@@ -523,7 +565,15 @@ impl<'a> Judge<'a> {
         self.check_own_review(model_use);
         let Some((approval, mandate)) = model_use.terms() else {
             for question in [Reconstructable, WithinBounds, Usual] {
-                self.add(question, NotEvidenced, record, &[], "no mandate applies");
+                match model_use.approval.filter(|approval| approval.is_plain) {
+                    Some(approval) => self.answer_unstated(
+                        question,
+                        record,
+                        approval.seq,
+                        "the approval has no terms",
+                    ),
+                    None => self.add(question, NotEvidenced, record, &[], "no mandate applies"),
+                }
             }
             return;
         };
@@ -544,7 +594,7 @@ impl<'a> Judge<'a> {
         let cites = &[approval];
         if requires.is_empty() {
             let reason = "the mandate states no requirements";
-            return self.add(Reconstructable, NotEvidenced, record, cites, reason);
+            return self.answer_unstated(Reconstructable, record, approval, reason);
         }
 
         for path in requires
@@ -627,7 +677,7 @@ impl<'a> Judge<'a> {
         let cites = &[approval];
         if mandate.bounds.is_empty() && mandate.tools.is_none() {
             let reason = "the mandate states no bounds";
-            self.add(WithinBounds, NotEvidenced, record, cites, reason);
+            self.answer_unstated(WithinBounds, record, approval, reason);
         }
 
         for bound in &mandate.bounds {
@@ -657,7 +707,11 @@ impl<'a> Judge<'a> {
             }
         }
 
-        self.answer_yes_by_default(WithinBounds, model_use, cites, "all bounds are met");
+        let mut reason = "all bounds are met".to_owned();
+        if self.revision >= Revision::V4 {
+            reason = format!("{reason}: {}", mandate.bounded_in_words());
+        }
+        self.answer_yes_by_default(WithinBounds, model_use, cites, &reason);
     }
 
     fn check_usual(&mut self, model_use: &ModelUse<'_>, mandate: &Mandate, approval: Seq) {
@@ -670,7 +724,7 @@ impl<'a> Judge<'a> {
             .unwrap_or_default();
         if limits.is_empty() {
             let reason = "the mandate has no reference limits";
-            self.add(Usual, NotEvidenced, record, cites, reason);
+            self.answer_unstated(Usual, record, approval, reason);
         }
 
         for limit in limits {

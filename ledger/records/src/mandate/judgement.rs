@@ -37,11 +37,13 @@ pub enum Answer {
     No,
 }
 
-/// An answer as people are shown it, ordered from best to worst. It sets apart one kind of
+/// An answer as people are shown it, ordered from best to worst. It sets apart two kinds of
 /// [`Answer::NotEvidenced`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Rating {
+    /// Nobody stated a term. Only a single question has this rating, and it colours nothing.
+    NotRequired = -1,
     /// The ledger shows that it holds.
     Yes,
     /// It holds only if you believe what writers stated afterwards, as in an imported history.
@@ -69,6 +71,7 @@ pub struct Finding {
     /// The time at which the answer becomes "no" unless a missing record arrives.
     pub deadline: Option<Micros>,
     as_stated: bool,
+    is_required: bool,
     pub(crate) lacks_required_record: bool,
 }
 
@@ -122,14 +125,23 @@ impl Answer {
 }
 
 impl Rating {
-    /// All ratings, from best to worst.
+    /// All ratings of a whole case, from best to worst.
     pub const ALL: [Self; 4] = [Self::Yes, Self::AsStated, Self::NotEvidenced, Self::No];
 
-    /// Returns the answer, which is "not evidenced" for "as stated afterwards".
+    /// All ratings of a single question, in the order of display.
+    pub const OF_QUESTIONS: [Self; 5] = [
+        Self::Yes,
+        Self::AsStated,
+        Self::NotEvidenced,
+        Self::No,
+        Self::NotRequired,
+    ];
+
+    /// Returns the answer, which is "not evidenced" for "as stated afterwards" and "not required".
     pub fn answer(self) -> Answer {
         match self {
             Self::Yes => Answer::Yes,
-            Self::AsStated | Self::NotEvidenced => Answer::NotEvidenced,
+            Self::NotRequired | Self::AsStated | Self::NotEvidenced => Answer::NotEvidenced,
             Self::No => Answer::No,
         }
     }
@@ -142,6 +154,7 @@ impl Rating {
     /// Returns the name in URLs and style sheets.
     pub fn name(self) -> &'static str {
         match self {
+            Self::NotRequired => "not_required",
             Self::AsStated => "as_stated",
             other => other.answer().name(),
         }
@@ -174,6 +187,7 @@ impl Finding {
             reason,
             deadline: None,
             as_stated: false,
+            is_required: true,
             lacks_required_record: false,
         }
     }
@@ -183,6 +197,16 @@ impl Finding {
         self.answer = Answer::NotEvidenced;
         self.as_stated = true;
         self.reason.insert_str(0, "as stated afterwards: ");
+    }
+
+    pub(super) fn set_not_required(&mut self) {
+        self.is_required = false;
+        self.reason.insert_str(0, "not required: ");
+    }
+
+    /// Returns whether nothing is wrong or missing: the answer is "yes", or nothing was required.
+    pub fn is_satisfied(&self) -> bool {
+        self.rating() <= Rating::Yes
     }
 
     /// Returns whether only statements would give a "yes". The answer is then "not evidenced".
@@ -203,8 +227,10 @@ impl Finding {
     pub fn rating(&self) -> Rating {
         if self.as_stated {
             Rating::AsStated
-        } else {
+        } else if self.is_required {
             self.answer.into()
+        } else {
+            Rating::NotRequired
         }
     }
 
@@ -294,6 +320,7 @@ impl fmt::Display for Answer {
 impl fmt::Display for Rating {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::NotRequired => f.pad("Not required"),
             Self::AsStated => f.pad("As stated afterwards"),
             other => other.answer().fmt(f),
         }
@@ -317,7 +344,7 @@ impl fmt::Display for Judgement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Governed? {}.", self.rating())?;
         if self.findings.is_empty() {
-            return writeln!(f, "  No decision or model call is recorded.");
+            return writeln!(f, "  No decision or answered model call is recorded.");
         }
 
         self.findings.iter().try_for_each(|finding| {

@@ -21,7 +21,9 @@ mod growth;
 mod interventions;
 mod judge;
 mod judgement;
+mod outcomes;
 mod phrases;
+mod preview;
 mod reading;
 mod reference;
 mod requirements;
@@ -42,6 +44,8 @@ pub use judge::{
     judge, judge_under, rests_on_retraction, retracted_violations, retracted_violations_under,
 };
 pub use judgement::{Answer, Finding, Judgement, Question, Rating};
+#[doc(hidden)]
+pub use preview::Preview;
 pub use reference::{Histogram, Limit, Reference, Tail};
 pub use requirements::{Requirement, ReviewState};
 use tools::Tools;
@@ -189,6 +193,25 @@ impl Mandate {
         self.authorities
             .iter()
             .flat_map(|authority| &authority.decide)
+            .map(String::as_str)
+    }
+
+    /// Returns whether only named actors may decide. Since revision 4, naming nobody sets no limit.
+    fn limits_deciders(&self) -> bool {
+        self.revision < Revision::V4 || self.deciders().next().is_some()
+    }
+
+    /// Like [`Self::limits_deciders`], for reviews.
+    fn limits_reviewers(&self) -> bool {
+        self.revision < Revision::V4 || self.reviewers().next().is_some()
+    }
+
+    /// Returns the actors who may review, under any authority.
+    #[doc(hidden)]
+    pub fn reviewers(&self) -> impl Iterator<Item = &str> {
+        self.authorities
+            .iter()
+            .flat_map(|authority| &authority.review)
             .map(String::as_str)
     }
 

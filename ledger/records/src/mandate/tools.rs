@@ -86,8 +86,13 @@ impl Tools {
     }
 
     pub(super) fn in_words(&self, revision: Revision) -> String {
+        let scope = if revision < Revision::V4 {
+            ""
+        } else {
+            " This covers the calls that are observed, not code that an application runs by itself."
+        };
         if self.0.is_empty() {
-            return "No tool may be called.".to_owned();
+            return format!("No tool may be called.{scope}");
         }
 
         let tools = self.0.iter().map(|allowed| {
@@ -100,7 +105,10 @@ impl Tools {
                 None => tool,
             }
         });
-        format!("Only these may be called: {}.", join_list(tools, "and"))
+        format!(
+            "Only these may be called: {}.{scope}",
+            join_list(tools, "and")
+        )
     }
 
     fn allows(&self, name: Option<&str>, server: Option<&str>) -> Answer {
@@ -172,17 +180,7 @@ pub(super) fn objections(
 
     let uses_by_span = index_by_span(uses);
 
-    // By model, as of its first use whose version is unknown.
-    let mut possible_lists = BTreeMap::new();
-    if revision >= Revision::V3 {
-        for record in records.iter().filter(|record| record.is_model_use()) {
-            if let Some(lists) = lists_of_any_version(*record, approvals) {
-                possible_lists
-                    .entry(record.get(field::MODEL))
-                    .or_insert(lists);
-            }
-        }
-    }
+    let possible_lists = possible_lists(records, approvals, revision);
 
     let requester_terms = |call| requester(call, &uses_by_span).and_then(ModelUse::terms);
     let approval_of = |call| requester_terms(call).map(|(approval, _)| approval);
@@ -192,6 +190,10 @@ pub(super) fn objections(
 
     let mut findings = Vec::new();
     for call in &calls {
+        if is_output_schema(*call, revision) {
+            continue;
+        }
+
         // A call that was refused did not run. But the proxy knows that only from the result's text.
         let is_inferred = revision >= Revision::V3
             && Observer::from_fields(&call.body.record) == Some(Observer::Proxy);
@@ -251,6 +253,13 @@ pub(super) fn objections(
     findings
 }
 
+/// Returns whether the proxy saw that a record's tool only gives the model's answer its structure.
+fn is_output_schema(record: Record<'_>, revision: Revision) -> bool {
+    revision >= Revision::V4
+        && record.get(field::CANDOR_SCHEMA) == Some(true)
+        && Observer::from_fields(&record.body.record) == Some(Observer::Proxy)
+}
+
 /// Returns, for each copy, the timely record of the same call that states all that the copy does.
 fn fuller_records<'a>(calls: &[Record<'a>], revision: Revision) -> BTreeMap<Seq, Record<'a>> {
     if revision < Revision::V3 {
@@ -285,7 +294,7 @@ fn fuller_records<'a>(calls: &[Record<'a>], revision: Revision) -> BTreeMap<Seq,
 
 fn index_by_span<'u, 'a>(uses: &'u [ModelUse<'a>]) -> UsesBySpan<'u, 'a> {
     let mut by_span = UsesBySpan::new();
-    for model_use in uses {
+    for model_use in uses.iter().filter(|model_use| model_use.is_answered) {
         if let Some(span) = model_use.record.get(field::SPAN_ID) {
             by_span.entry(span).or_default().push(model_use);
         }
@@ -296,6 +305,34 @@ fn index_by_span<'u, 'a>(uses: &'u [ModelUse<'a>]) -> UsesBySpan<'u, 'a> {
 fn allowed_tools<'a>(model_use: &ModelUse<'a>) -> Option<(Seq, &'a Tools)> {
     let (approval, mandate) = model_use.terms()?;
     Some((approval, mandate.tools.as_ref()?))
+}
+
+/// Returns the lists that can apply to each model, as of its first use whose version is unknown.
+fn possible_lists<'r, 'a>(
+    records: &[Record<'r>],
+    approvals: &'a Approvals,
+    revision: Revision,
+) -> BTreeMap<Option<&'r str>, Vec<(Seq, &'a Tools)>> {
+    let mut possible = BTreeMap::new();
+    if revision < Revision::V3 {
+        return possible;
+    }
+
+    let mut uses: Vec<_> = records
+        .iter()
+        .filter(|record| record.is_model_use())
+        .collect();
+    // A failed attempt names no version, but can carry a tool's result. Any answer says more.
+    if revision >= Revision::V4 && uses.iter().any(|record| !record.is_unanswered()) {
+        uses.retain(|record| !record.is_unanswered());
+    }
+
+    for record in uses {
+        if let Some(lists) = lists_of_any_version(*record, approvals) {
+            possible.entry(record.get(field::MODEL)).or_insert(lists);
+        }
+    }
+    possible
 }
 
 /// For a use whose version is unknown, returns the list of each approval of its model. Returns
@@ -364,6 +401,10 @@ fn describe_gaps(
     revision: Revision,
 ) -> Vec<String> {
     let record = model_use.record;
+    if is_output_schema(record, revision) {
+        return Vec::new();
+    }
+
     let end = deadline(record.entry.time, LATE_HOURS);
     let has_tool_calls = called.first.is_some_and(|time| time <= end);
     if record.is_a(RecordKind::Decision) && model_use.calls.is_empty() && !has_tool_calls {

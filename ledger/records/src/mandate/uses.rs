@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use candor_ledger::ids::Seq;
 
+use super::approvals::duties::deciders;
 use super::approvals::{Approvals, Event};
 use super::reading::Reading;
 use super::windows::{Window, Windows};
@@ -18,8 +19,11 @@ pub(super) struct ModelUse<'a> {
     /// For a decision, the case's calls to its model. They supply the values that it lacks. Of
     /// those that [supply](Self::supplies) the same, only the first and the last are listed.
     pub(super) calls: Vec<Record<'a>>,
-    /// Whether this is one of the calls of a decision, which is judged in its place.
+    /// Whether the terms are not applied to it: it is a call of a decision, which is judged in its
+    /// place, or it got no answer.
     pub(super) is_step: bool,
+    /// False for an attempt that no model answered. Not even its approval is judged.
+    pub(super) is_answered: bool,
     pub(super) category: Option<&'a str>,
     pub(super) approval: Option<&'a Event>,
     pub(super) window: Window<'a>,
@@ -31,6 +35,7 @@ pub(super) fn uses<'a>(
     approvals: &'a Approvals,
     reading: Reading,
 ) -> Vec<ModelUse<'a>> {
+    let revision = approvals.revision();
     let windows = |kind| -> Vec<_> {
         records
             .iter()
@@ -42,11 +47,11 @@ pub(super) fn uses<'a>(
         record: window.record,
         calls: Vec::new(),
         is_step: false,
+        is_answered: revision < Revision::V4 || !window.record.is_unanswered(),
         category,
         approval: approvals.latest(window.record, category, reading).ok(),
         window,
     };
-    let revision = approvals.revision();
 
     let decisions = windows(RecordKind::Decision);
     let by_model = Windows::grouped(decisions.iter().map(|decision| ((), *decision)));
@@ -61,9 +66,10 @@ pub(super) fn uses<'a>(
             window,
             window.record.get(field::CATEGORY).or_else(inherited),
         );
-        call.is_step = by_model
-            .iter()
-            .any(|group| group.linked(window, revision).next().is_some());
+        call.is_step = !call.is_answered
+            || by_model
+                .iter()
+                .any(|group| group.linked(window, revision).next().is_some());
         calls.push(call);
     }
 
@@ -73,7 +79,7 @@ pub(super) fn uses<'a>(
         let mut decision = to_use(window, window.record.get(field::CATEGORY));
         let (approval, mandate) = decision.terms().unzip();
         let groups = groups_by_approval.entry(approval).or_insert_with(|| {
-            let keyed = calls.iter().map(|call| {
+            let keyed = calls.iter().filter(|call| call.is_answered).map(|call| {
                 let supplied = mandate.map(|mandate| call.supplies(mandate));
                 (supplied, call.window)
             });
@@ -199,4 +205,15 @@ pub(super) fn guardrails(record: Record<'_>) -> impl Iterator<Item = (&str, Cow<
             value_text(check.get("verdict")?),
         ))
     })
+}
+
+/// Returns the actors behind all uses of a case.
+pub(super) fn all_deciders<'a>(uses: &[ModelUse<'a>]) -> Vec<&'a str> {
+    let mut actors: Vec<_> = uses
+        .iter()
+        .flat_map(|model_use| deciders(model_use.record))
+        .collect();
+    actors.sort_unstable();
+    actors.dedup();
+    actors
 }

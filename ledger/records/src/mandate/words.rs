@@ -3,6 +3,7 @@
 use super::documents::document_title;
 use super::phrases::{join_list, plain, range};
 use super::{Authority, Bound, Mandate, RequiredRecord, json_text, seconds};
+use crate::view::Revision;
 
 /// One part of a mandate. Its sentences quote recorded text, so escape them for display.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,26 +29,32 @@ impl Mandate {
         let category =
             category.map(|category| format!("Decisions of the category \"{category}\"."));
         let until = self.until.iter().map(|end| format!("{}.", seconds(*end)));
-        let mut authorities: Vec<_> = self.authorities.iter().map(Authority::in_words).collect();
+        let mut authorities: Vec<_> = self
+            .authorities
+            .iter()
+            .map(|authority| authority.in_words(self))
+            .collect();
         if let approvers @ 2.. = self.required_approvers() {
             authorities.push(format!("{approvers} approvers must approve these terms."));
         }
         let bounds = self.limits_in_words();
-        let tools = self
-            .tools
-            .iter()
-            .map(|tools| tools.in_words(self.revision))
-            .collect();
+        let tools = Vec::from_iter(self.tools_in_words());
         let documents = self
             .required_documents()
             .iter()
             .map(|kind| format!("{}.", document_title(kind)));
         let usual = self.reference.as_ref().map(super::Reference::in_words);
 
+        let anybody = if self.revision < Revision::V4 {
+            "Nobody is named."
+        } else {
+            "No limit is stated."
+        };
+
         vec![
             term("Applies to", category.collect(), "All decisions."),
             term("Valid until", until.collect(), "No end is stated."),
-            term("Who may act", authorities, "Nobody is named."),
+            term("Who may act", authorities, anybody),
             term("Limits on results", bounds, "No limit is stated."),
             term("Tools", tools, "No limit is stated."),
             term(
@@ -71,6 +78,25 @@ impl Mandate {
     /// Returns the limits on results, one sentence for each.
     pub fn limits_in_words(&self) -> Vec<String> {
         self.bounds.iter().map(Bound::in_words).collect()
+    }
+
+    /// Returns the limit on tools, if there is one.
+    #[doc(hidden)]
+    pub fn tools_in_words(&self) -> Option<String> {
+        Some(self.tools.as_ref()?.in_words(self.revision))
+    }
+
+    /// Names what the bounds are about, such as "prediction and confidence".
+    pub(super) fn bounded_in_words(&self) -> String {
+        let name = |bound: &Bound| match &bound.guardrail {
+            Some(name) => format!("the guardrail `{name}`"),
+            None => plain(bound.field.as_deref().unwrap_or_default()),
+        };
+        let tools = self
+            .tools
+            .iter()
+            .map(|_| "the tool calls that were observed".to_owned());
+        join_list(self.bounds.iter().map(name).chain(tools), "and")
     }
 
     fn requirements_in_words(&self) -> Vec<String> {
@@ -121,13 +147,14 @@ impl Bound {
 }
 
 impl Authority {
-    fn in_words(&self) -> String {
-        let describe = |actors: &[String]| match actors {
-            [] => "nobody".to_owned(),
+    fn in_words(&self, mandate: &Mandate) -> String {
+        let describe = |actors: &[String], is_limited| match actors {
+            [] if is_limited => "nobody".to_owned(),
+            [] => "anybody".to_owned(),
             _ => join_list(actors.iter().cloned(), "and"),
         };
-        let decide = describe(&self.decide);
-        let review = describe(&self.review);
+        let decide = describe(&self.decide, mandate.limits_deciders());
+        let review = describe(&self.review, mandate.limits_reviewers());
 
         let name = &self.name;
         format!("Under the authority \"{name}\", {decide} may decide, and {review} may review.")

@@ -174,6 +174,8 @@ fields! {
     CANDOR_ACTION: Json = "candor_action", "Keyed digests by which a gateway recognises other reports of a call";
     CANDOR_KEY: Text = "candor_key", "Id of the tenant key that the record was written with. Only the SDK sets it";
     CANDOR_PERSONS: List = "candor_persons", "Pseudonyms of the persons after the first. Only the SDK sets it";
+    CANDOR_SCHEMA: Flag = "candor_schema", "Whether the tool is only a schema for structured output";
+    CANDOR_SEEN: Count = "candor_seen", "Latest decision or review that the reviewer saw";
     CANDOR_TURN: Json = "candor_turn", "Keyed digests by which a gateway recognises the next turn";
     CAPTURE: CaptureMethod = "capture", "How the record was captured";
     CATEGORY: Text = "category", "The `category` of several kinds";

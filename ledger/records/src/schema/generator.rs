@@ -28,10 +28,12 @@ const OTHER_KINDS: [&str; 6] = [
 
 /// The constant, type, name and title of their fields, and of the members of other fields.
 #[rustfmt::skip]
-const OTHER_FIELDS: [[&str; 4]; 16] = [
+const OTHER_FIELDS: [[&str; 4]; 18] = [
     ["ASSIGNEE", "Text", "assignee", "New owner of a finding"],
     ["BASIS", "Text", "basis", "Identifier of the facts on which a finding was closed"],
     ["CANDOR_ACTION", "Json", "candor_action", "Keyed digests by which a gateway recognises other reports of a call"],
+    ["CANDOR_SCHEMA", "Flag", "candor_schema", "Whether the tool is only a schema for structured output"],
+    ["CANDOR_SEEN", "Count", "candor_seen", "Latest decision or review that the reviewer saw"],
     ["CANDOR_TURN", "Json", "candor_turn", "Keyed digests by which a gateway recognises the next turn"],
     ["FINDING", "Text", "finding", "Id of a finding"],
     ["FINDING_KIND", "Text", "finding_kind", "Cause of a finding"],

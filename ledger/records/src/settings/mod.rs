@@ -39,6 +39,7 @@ pub enum Section {
     SignIn,
     Approvers,
     Safeguards,
+    Fairness,
 }
 
 /// The value of a section.
@@ -130,6 +131,19 @@ impl Settings {
         self.get()
     }
 
+    /// Returns each list of approvers that was replaced, under the entry that replaced it.
+    pub fn former_approvers(&self) -> BTreeMap<Seq, Vec<String>> {
+        let mut versions = self.history();
+        versions.retain(|version| version.section == Section::Approvers);
+
+        let mut lists = BTreeMap::new();
+        for (former, next) in versions.iter().zip(versions.iter().skip(1)) {
+            let approvers: Approvers = former.read().unwrap_or_default();
+            lists.insert(next.seq, approvers.actors);
+        }
+        lists
+    }
+
     /// Returns the organisation. It is empty unless a valid one is in force.
     pub fn organisation(&self) -> Organisation {
         self.get().ok().flatten().unwrap_or_default()
@@ -190,6 +204,7 @@ impl Section {
         Self::SignIn,
         Self::Approvers,
         Self::Safeguards,
+        Self::Fairness,
     ];
 
     /// Returns the name in records and files.
@@ -203,6 +218,7 @@ impl Section {
             Self::SignIn => "sign_in",
             Self::Approvers => "approvers",
             Self::Safeguards => "safeguards",
+            Self::Fairness => "fairness",
         }
     }
 

@@ -4,11 +4,11 @@ use std::fmt;
 
 use candor_ledger::entry::Entry;
 
-use crate::retraction::is_imported;
+use crate::retraction::is_undated_import;
 use crate::schema::{CaptureMethod, field};
 use crate::view::{Record, Revision};
 
-/// How a record was captured. It informs the reader, and no judgement depends on it.
+/// How a record was captured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Capture {
@@ -34,9 +34,7 @@ pub fn capture_under(revision: Revision, entry: &Entry) -> Capture {
     let is_call = |record: Record<'_>| {
         record.get(field::CAPTURE) == Some(CaptureMethod::Gateway) && record.has(field::SOURCE_SEQ)
     };
-    let is_undated = |record: Record<'_>| {
-        revision >= Revision::V3 && is_imported(record) && record.get(field::OCCURRED).is_none()
-    };
+    let is_undated = |record: Record<'_>| revision >= Revision::V3 && is_undated_import(record);
 
     match Record::of(entry) {
         Some(record) if record.is_late() => Capture::ImportedLater,

@@ -82,10 +82,12 @@ const STEP_KINDS_SINCE_V2: [RecordKind; 6] = [
 ];
 
 /// Labels for fields whose names are not self-explanatory.
-const LABELS: [(&str, &str); 11] = [
+const LABELS: [(&str, &str); 13] = [
     (field::ALTERNATIVES.name(), "alternative predictions"),
     (field::ARGS_HASH.name(), "digest of the arguments"),
     (field::AUTHORITY.name(), "on the authority of"),
+    (field::CANDOR_SCHEMA.name(), "structured output"),
+    (field::CANDOR_SEEN.name(), "saw the case as of entry"),
     (field::CONSEQUENCE.name(), "impact"),
     (field::CONTEXT.name(), "context sources"),
     (field::INPUT_HASH.name(), "digest of the input"),

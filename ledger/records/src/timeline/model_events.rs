@@ -1,12 +1,12 @@
 //! Finds irregularities in the lifecycle of a model.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::Seq;
 
 use crate::lifecycle::check_model_event_under;
-use crate::schema::{RecordKind, field};
+use crate::schema::{ModelEvent, RecordKind, field};
 use crate::view::Revision;
 
 /// Checks each model's events in the order in which they occurred. Entries are in ledger order.
@@ -20,6 +20,7 @@ pub(super) fn irregular_under<'e>(
 ) -> Vec<(Seq, String)> {
     let mut models: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let mut irregular = Vec::new();
+    let mut mandates = BTreeSet::new();
     for entry in entries {
         let Body::RecordAdd(record) = &entry.body else {
             continue;
@@ -32,6 +33,12 @@ pub(super) fn irregular_under<'e>(
             continue;
         };
         let time = field::OCCURRED.read(&record.record).unwrap_or(entry.time);
+        if revision >= Revision::V4
+            && event == ModelEvent::DeploymentApproved
+            && field::MANDATE.read(&record.record).is_some()
+        {
+            mandates.insert(entry.seq);
+        }
 
         let events = models.entry(&entry.subject).or_default();
         let position = events.partition_point(|(other, _, _)| *other <= time);
@@ -47,7 +54,11 @@ pub(super) fn irregular_under<'e>(
     for events in models.values() {
         let mut earlier: Vec<&str> = Vec::new();
         for (_, seq, event) in events {
-            if let Err(error) = check_model_event_under(revision, earlier.iter().copied(), event) {
+            // A mandate says itself what must precede a use, and can be renewed while in use.
+            if !mandates.contains(seq)
+                && let Err(error) =
+                    check_model_event_under(revision, earlier.iter().copied(), event)
+            {
                 irregular.push((*seq, error));
             }
 

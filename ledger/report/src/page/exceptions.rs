@@ -7,6 +7,7 @@ use candor_records::schema::{RecordKind, field};
 use candor_records::view::{Record, Revision};
 
 use super::html::{Html, NOT_VERIFIED, cell};
+use super::measures;
 use super::totals;
 use super::words::{breach, counted, day, number, reason};
 use crate::bundle::{Remark, Topic};
@@ -118,13 +119,8 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
         .iter()
         .filter(|case| !case.retracted.is_empty())
         .collect();
-    let tests: Vec<_> = selection
-        .bundle
-        .unverified
-        .remarks
-        .iter()
-        .filter(|remark| is_failed_test(remark))
-        .collect();
+    let mut tests = measures::all(selection);
+    tests.retain(is_failed_test);
     let has_strays = !totals::groups(selection).is_empty();
     if violations.is_empty() && retracted.is_empty() && tests.is_empty() && !has_strays {
         return;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use candor_ledger::entry::Entry;
 use candor_records::findings::Action;
-use candor_records::mandate::{Document, Mandate, Question, Rating, document_title};
+use candor_records::mandate::{Document, Mandate, Question, document_title};
 use candor_records::schema::{ModelEvent, RecordKind, field};
 use candor_records::view::{Record, Revision};
 
@@ -19,8 +19,9 @@ use super::words::{
     ITEMS_MAX, NAME_CHARS_MAX, breach, count_by_frequency, counted, day, join_first, number,
     readable, truncate,
 };
-use crate::bundle::{Completeness, Remark, Topic};
-use crate::cases::{Case, ModelName, Selection};
+use super::{headline, measures};
+use crate::bundle::{Completeness, Topic};
+use crate::cases::{Case, ModelName, Selection, approver_list};
 
 pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Violation<'_>]) {
     let gaps = [gaps::in_report(selection), gaps::in_cases(selection)].concat();
@@ -35,7 +36,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
     );
     page.text("p class=\"quiet\"", &introduction);
 
-    write_headline(page, selection, violations, !gaps.is_empty());
+    headline::write(page, selection, violations, !gaps.is_empty());
     section(page, "The system", |page| write_models(page, selection));
     section(page, "What was decided", |page| {
         decisions::write(page, selection);
@@ -100,90 +101,6 @@ fn section(page: &mut Html, title: &str, add: impl FnOnce(&mut Html)) {
     page.line("</section>");
 }
 
-fn remarks<'b>(selection: &Selection<'b>, topic: Topic) -> Vec<&'b Remark> {
-    selection
-        .bundle
-        .unverified
-        .remarks
-        .iter()
-        .filter(|remark| remark.topic == topic)
-        .collect()
-}
-
-/// The headline is green only if nothing below it is unmet or unknown.
-fn write_headline(
-    page: &mut Html,
-    selection: &Selection<'_>,
-    violations: &[Violation<'_>],
-    has_gaps: bool,
-) {
-    let cases = counted(selection.unretracted_cases().count(), "case");
-    let open = violations
-        .iter()
-        .filter(|violation| violation.response.closed_by.is_none());
-    let mut text = vec![match (violations.len(), open.count()) {
-        (0, _) => format!("No violation is recorded in {cases}."),
-        (total, open) => format!(
-            "{} of {cases} broke the terms on which the model was approved. Still open: {}.",
-            number(total),
-            number(open)
-        ),
-    }];
-
-    let retracted = selection
-        .cases
-        .iter()
-        .filter(|case| !case.retracted_violations.is_empty())
-        .count();
-    if retracted > 0 {
-        let retracted = counted(retracted, "case");
-        text.push(format!(
-            "Records that showed a violation were retracted in {retracted}."
-        ));
-    }
-
-    if let Some(expired) = &selection.expired
-        && expired.rating().is_some()
-    {
-        text.push(format!("{}.", expired.describe()));
-    }
-    text.extend(selection.totals.iter().flat_map(totals::objections));
-
-    let has_failed = |topic| remarks(selection, topic).into_iter().any(is_failed_test);
-    let is_unfair = has_failed(Topic::Fairness);
-    if is_unfair {
-        text.push("A test of fairness failed.".to_owned());
-    }
-    if has_failed(Topic::Drift) {
-        text.push("The model's results drifted.".to_owned());
-    }
-
-    let is_untested = |topic| remarks(selection, topic).is_empty();
-    let lacks_evidence = has_gaps
-        || selection.governed() != Rating::Yes
-        || selection
-            .bundle
-            .unverified
-            .remarks
-            .iter()
-            .any(|remark| remark.is_met != Some(true))
-        || (selection.bundle.scope.is_period()
-            && (is_untested(Topic::Fairness) || is_untested(Topic::Drift)));
-    if lacks_evidence {
-        text.push("Not everything is evidenced: see below.".to_owned());
-    }
-
-    let has_expired_violation = selection.expired_rating() == Some(Rating::No);
-    let class = if !violations.is_empty() || is_unfair || has_expired_violation {
-        "no"
-    } else if lacks_evidence || selection.retractions().is_some() {
-        "not_evidenced"
-    } else {
-        "yes"
-    };
-    page.text(&format!("p class=\"headline {class}\""), &text.join(" "));
-}
-
 fn write_models(page: &mut Html, selection: &Selection<'_>) {
     // A model is shown under the name that has its lifecycle.
     let has_lifecycle =
@@ -198,6 +115,7 @@ fn write_models(page: &mut Html, selection: &Selection<'_>) {
     };
     let case_models = |case: &Case<'_>| {
         case.unretracted_records()
+            .filter(|record| case.revision < Revision::V4 || !record.is_unanswered())
             .filter_map(shown_name)
             .collect::<BTreeSet<_>>()
     };
@@ -238,9 +156,17 @@ fn write_models(page: &mut Html, selection: &Selection<'_>) {
     let records = selection.unretracted_cases().filter_map(Case::main_record);
     let newest = records.max_by_key(|record| record.occurred());
     let mandate = newest.and_then(|record| approvals.mandate_of(record));
-    let limits = mandate
+    let mut limits = mandate
         .map(|(_, mandate)| Mandate::limits_in_words(mandate))
         .unwrap_or_default();
+    if let Some((_, mandate)) = mandate
+        && selection.bundle.revision() >= Revision::V4
+    {
+        limits.extend(mandate.tools_in_words());
+        if limits.is_empty() {
+            page.text("p", "The approval that applied to the most recent case sets no limit on results or tools.");
+        }
+    }
 
     if !limits.is_empty() {
         page.text(
@@ -265,13 +191,21 @@ fn describe_approval(selection: &Selection<'_>, events: &[&Entry]) -> String {
         .filter_map(|entry| Record::of(entry))
         .filter(|record| record.is_a(RecordKind::Model))
         .filter(|record| record.get(field::MODEL_EVENT) == Some(ModelEvent::DeploymentApproved));
-    let Some(latest) = approvals.max_by_key(|record| record.occurred()) else {
+    let known = selection.approvals(selection.bundle.revision());
+    let approvers = approver_list(selection.bundle.approvers.as_ref());
+    let counts = |record: &Record<'_>| {
+        selection.bundle.revision() < Revision::V4
+            || known.accepts(&record.entry.actor, record.entry.seq, &approvers)
+    };
+    let Some(latest) = approvals.max_by_key(|record| (counts(record), record.occurred())) else {
         return "No approval is recorded".to_owned();
     };
 
     let approved = day(selection.local(latest.occurred()));
     let approval = format!("{approved}, by {}", latest.entry.actor);
-    if latest.is_late() {
+    if !counts(&latest) {
+        format!("{approval}, who was not named as an approver")
+    } else if latest.is_late() {
         let logged = day(selection.local(latest.entry.time));
         format!("{approval} (logged {logged})")
     } else {
@@ -396,7 +330,7 @@ fn write_fairness_and_drift(page: &mut Html, selection: &Selection<'_>) {
         ),
     ];
     let facts = topics.map(|(label, topic, question)| {
-        let tests = remarks(selection, topic);
+        let tests = measures::on(selection, topic);
         let count = |is_met| {
             tests
                 .iter()
@@ -407,6 +341,9 @@ fn write_fairness_and_drift(page: &mut Html, selection: &Selection<'_>) {
         let failed = count(Some(false));
         let unsettled = count(None);
         let answer = match (passed, failed, unsettled) {
+            (0, 0, 0) if selection.bundle.revision() >= Revision::V4 => {
+                "Not tested: no test is set up for these cases.".to_owned()
+            }
             (0, 0, 0) => "Not evidenced: no test covers this period.".to_owned(),
             (_, 0, 0) => format!("Yes, in {}.", counted(passed, "test")),
             (_, 0, _) => format!(
@@ -440,7 +377,10 @@ fn write_fairness_and_drift(page: &mut Html, selection: &Selection<'_>) {
 }
 
 fn write_laws(page: &mut Html, selection: &Selection<'_>) {
-    let laws = remarks(selection, Topic::Law);
+    let remarks = selection.bundle.unverified.remarks.iter();
+    let laws: Vec<_> = remarks
+        .filter(|remark| remark.topic == Topic::Law)
+        .collect();
     if laws.is_empty() {
         return page.text("p", "No law was selected for this report.");
     }
@@ -478,12 +418,18 @@ pub(super) fn write_how_to_check(page: &mut Html, selection: &Selection<'_>) {
         "neither the records nor these pages were changed. It does not mean that all was well, or \
          that every case is here"
     };
+    let source = if is_current {
+        " The verifier is one file of each release of Candor, which is open source, and runs offline. \
+         The sender can supply both; a copy of your own is safer."
+    } else {
+        ""
+    };
     section(page, "How to check this file", |page| {
         page.line(format_args!(
             "<ol>
 <li>Use the HTML file as you received it. A printout or a PDF cannot be checked.</li>
 <li>From a source that you trust, get the log's public keys (its trust policy) and a verifier of \
-Candor, the software that keeps the log.</li>
+Candor, the software that keeps the log.{source}</li>
 <li>Open <code>candor-verify.html</code> in a browser and drop both files on it, or run:
 <p class=\"command\"><code>{}</code></p></li>
 </ol>

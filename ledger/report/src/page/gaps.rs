@@ -97,7 +97,7 @@ pub(super) fn in_cases(selection: &Selection<'_>) -> Vec<String> {
 
     let unjudged = selection
         .unretracted_cases()
-        .filter(|case| case.governed().is_none());
+        .filter(|case| case.governed().is_none() && !case.is_unanswered());
     if let unjudged @ 1.. = unjudged.count() {
         let cases = counted(unjudged, "case");
         gaps.push(format!(

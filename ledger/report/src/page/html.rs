@@ -113,7 +113,10 @@ impl fmt::Display for Text<'_> {
 
 impl fmt::Display for Badge {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let class = self.0.answer().name();
+        let class = match self.0 {
+            Rating::NotRequired => self.0.name(),
+            other => other.answer().name(),
+        };
         write!(f, "<b class=\"badge {class}\">{}</b>", self.0)
     }
 }

@@ -164,6 +164,9 @@ pub(super) fn write_summary(page: &mut Html, selection: &Selection<'_>) {
     }
 
     let mut ratings = Rating::ALL.to_vec();
+    if selection.bundle.revision() >= Revision::V4 {
+        ratings.push(Rating::NotRequired);
+    }
     ratings.retain(|rating| !(rating.is_as_stated() && is_layout_1(selection)));
     let row = |question: &str, answers: Vec<Rating>| {
         let count = |rating| answers.iter().filter(|answer| *answer == rating).count();

@@ -365,7 +365,8 @@ fn write_judgement(page: &mut Html, judgement: &Judgement) {
             .iter()
             .filter(|finding| finding.question == question)
         {
-            let text = if finding.rating() == answer || finding.is_as_stated() {
+            // The reason of a rating that is no answer begins with its name.
+            let text = if finding.rating() == answer || finding.rating() != finding.answer.into() {
                 finding.to_string()
             } else {
                 format!("{}, {finding}", finding.answer)

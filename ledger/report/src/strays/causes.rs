@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::labels::{Fit, Labels, Reason, model_key, name_key, version_key};
+use super::labels::{Fit, Labels, Reason, Sort, model_key, name_key, version_key};
 use crate::scope::Scope;
 
 /// The records with the same [`Labels`].
@@ -43,7 +43,7 @@ struct UsualNames<'a> {
     /// By the keys of the model and the version.
     versions: Spellings<'a, (String, String)>,
     categories: Spellings<'a, String>,
-    categorised_calls: BTreeSet<String>,
+    categorised: BTreeSet<Sort>,
 }
 
 /// For each key and spelling: whether a model's own events have it, and the number of its records.
@@ -105,8 +105,11 @@ impl<'a> UsualNames<'a> {
     fn new(sums: &'a BTreeMap<Labels, LabelSum>, registered: &BTreeSet<(&str, &str)>) -> Self {
         let registered_models: BTreeSet<_> = registered.iter().map(|(name, _)| *name).collect();
         let mut usual = Self::default();
-        for (labels, sum) in sums.iter().filter(|(labels, _)| labels.is_event) {
-            usual.categorised_calls.extend(labels.categorised_call());
+        for (labels, sum) in sums
+            .iter()
+            .filter(|(labels, _)| labels.is_event && !labels.is_unanswered)
+        {
+            usual.categorised.extend(labels.categorised_sorts());
             if let Some(category) = &labels.category {
                 let key = name_key(category);
                 usual.categories.add(key, category, false, sum.count);
@@ -131,7 +134,7 @@ impl<'a> UsualNames<'a> {
 
     /// Returns why such records are strays of a report on the usual names, if they are.
     fn reason(&self, labels: &Labels) -> Option<Reason> {
-        let has_categories = self.categorised_calls.contains(&labels.model_key());
+        let has_categories = self.categorised.contains(&labels.sort());
         let mut scopes = self.scopes_near(labels).into_iter();
         scopes.find_map(|scope| match labels.fit(&scope, has_categories) {
             Fit::Near(reason) => Some(reason),

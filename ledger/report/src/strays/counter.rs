@@ -12,7 +12,7 @@ use candor_records::mandate::Approvals;
 use candor_records::view::Record;
 
 use super::counts::{Count, EventCounts, Resolution, StrayGroup};
-use super::labels::{Fit, Labels, Reason};
+use super::labels::{Fit, Labels, Reason, Sort};
 use crate::scope::Scope;
 
 /// The groups that a report names. Further ones are merged, so that they cannot fill the file.
@@ -26,8 +26,8 @@ pub struct EventCounter<'a> {
     other_scopes: Count,
     /// The records that may be strays.
     candidates: BTreeMap<Labels, Vec<Candidate>>,
-    /// The keys of the models whose calls state a category.
-    categorised_calls: BTreeSet<String>,
+    /// The sorts of records of which some state a category.
+    categorised: BTreeSet<Sort>,
     /// The tenant's [writers](Labels::writers), at any time.
     writers: BTreeSet<String>,
 }
@@ -48,7 +48,7 @@ impl<'a> EventCounter<'a> {
             cases: cases.iter().map(String::as_str).collect(),
             other_scopes: Count::default(),
             candidates: BTreeMap::new(),
-            categorised_calls: BTreeSet::new(),
+            categorised: BTreeSet::new(),
             writers: BTreeSet::new(),
         })
     }
@@ -58,15 +58,13 @@ impl<'a> EventCounter<'a> {
         let Some((record, labels)) = Record::of(entry).zip(Labels::of(entry)) else {
             return;
         };
-        self.writers.extend(labels.writers());
+        self.add_known(&labels);
 
         let event = Event::of(entry);
         let time = event.map_or_else(|| record.occurred(), |event| event.time);
         if !self.period.contains(&time) && !self.period.contains(&entry.time) {
             return;
         }
-
-        self.categorised_calls.extend(labels.categorised_call());
 
         let case = match &entry.subject {
             Subject::Decision(id) => Some(id.as_str()),
@@ -86,6 +84,13 @@ impl<'a> EventCounter<'a> {
             case: case.map(str::to_owned),
             is_listed,
         });
+    }
+
+    /// Takes note of a sort of records that the tenant has at any time.
+    #[doc(hidden)]
+    pub fn add_known(&mut self, labels: &Labels) {
+        self.writers.extend(labels.writers());
+        self.categorised.extend(labels.categorised_sorts());
     }
 
     /// Adds the [writers](Labels::writers) of the records that [`Self::add`] does not get.
@@ -108,7 +113,7 @@ impl<'a> EventCounter<'a> {
         let mut groups = BTreeMap::new();
         let mut suspects = BTreeSet::new();
         for (labels, candidates) in self.candidates {
-            let has_categories = self.categorised_calls.contains(&labels.model_key());
+            let has_categories = self.categorised.contains(&labels.sort());
             let fit = labels.fit(self.scope, has_categories);
             for candidate in candidates {
                 let count = Count::of_one(candidate.is_listed);

@@ -53,6 +53,7 @@ pub enum Reason {
 
 /// Everything about a record that decides which reports it may belong to, except its time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "each is an independent fact")]
 pub struct Labels {
     pub(super) kind: String,
     pub(super) actor: String,
@@ -65,9 +66,14 @@ pub struct Labels {
     /// Whether the index lists it as an event.
     pub(super) is_event: bool,
     pub(super) is_late: bool,
+    /// Whether it is an attempt that no model answered, which no report misses.
+    pub(super) is_unanswered: bool,
     /// Whether a name is not stored as a string, so that the index ignores it.
     pub(super) has_other_type: bool,
 }
+
+/// The key of a record's model, and whether the record is a call.
+pub(super) type Sort = (String, bool);
 
 /// How a record's names relate to a scope's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +118,7 @@ impl Labels {
             observed_model: text(field::OBSERVED_MODEL.raw()),
             is_event,
             is_late: record.is_late(),
+            is_unanswered: record.is_unanswered(),
             has_other_type: values.any(|value| value.as_str().is_none()),
         })
     }
@@ -127,18 +134,20 @@ impl Labels {
         std::iter::once(self.actor.clone()).chain(self.caller.clone())
     }
 
-    /// Compares the names with a scope's. Most calls have no category, since their decision has
-    /// it. So a call lacks one only if `calls_have_categories` holds for its model.
-    pub(super) fn fit(&self, scope: &Scope, calls_have_categories: bool) -> Fit {
+    /// Compares the names with a scope's. A model's records lack a category only if others of
+    /// their [sort](Self::sort) have one: many models have none, and a call's is on its decision.
+    pub(super) fn fit(&self, scope: &Scope, sort_has_categories: bool) -> Fit {
+        let has_sort =
+            self.is_event && (self.is_call() || (self.model.is_some() && scope.model.is_none()));
         let category = match (&scope.category, &self.category) {
             (None, _) => Fit::Exact,
             (Some(wanted), Some(own)) => compare(wanted, own, name_key),
-            (Some(_), None) if self.is_call() && !calls_have_categories => Fit::Other,
+            (Some(_), None) if has_sort && !sort_has_categories => Fit::Other,
             (Some(_), None) => self.lacks(Reason::NoCategory),
         };
         let fits = [self.fit_model(scope), category];
 
-        if fits.contains(&Fit::Other) {
+        if fits.contains(&Fit::Other) || (self.is_unanswered && fits != [Fit::Exact; 2]) {
             Fit::Other
         } else if self.kind == RecordKind::Unfit {
             Fit::Near(Reason::Rejected)
@@ -232,13 +241,20 @@ impl Labels {
         ModelIdentity::of_call(model, version, observed).spellings()
     }
 
-    /// Returns the key of the model, if this is a call that states a category.
-    pub(super) fn categorised_call(&self) -> Option<String> {
-        (self.is_call() && self.category.is_some()).then(|| self.model_key())
+    /// Returns the sorts that have categories, if this record states one.
+    pub(super) fn categorised_sorts(&self) -> Vec<Sort> {
+        if self.category.is_none() {
+            return Vec::new();
+        }
+        let (model, is_call) = self.sort();
+        vec![(model.clone(), is_call), (model, false)]
     }
 
-    pub(super) fn model_key(&self) -> String {
-        model_key(self.model.as_deref().unwrap_or_default())
+    pub(super) fn sort(&self) -> Sort {
+        (
+            model_key(self.model.as_deref().unwrap_or_default()),
+            self.is_call(),
+        )
     }
 
     /// Returns the id of the finding on such records. It does not depend on a scope, so one
@@ -357,7 +373,7 @@ pub(super) fn name_key(stored: &str) -> String {
 }
 
 /// Like [`name_key`], without the prefix of a router, as in `openai/gpt-4o`.
-pub(super) fn model_key(stored: &str) -> String {
+pub(crate) fn model_key(stored: &str) -> String {
     name_key(stored.rsplit('/').next().unwrap_or(stored))
 }
 

@@ -13,4 +13,5 @@ mod labels;
 pub use causes::{LabelSum, StrayCause, stray_causes};
 pub use counter::EventCounter;
 pub use counts::{Count, EventCounts, EventTotals, Resolution, StrayGroup};
+pub(crate) use labels::model_key;
 pub use labels::{Labels, Reason};

@@ -663,7 +663,7 @@ fn a_violation_that_expires_is_counted_and_never_becomes_a_yes() {
     for (scope, rating, violations) in [
         (may.clone(), Rating::No, 1),
         (scope("2025-05-14", "scorer"), Rating::NotEvidenced, 1),
-        (scope("2025-05-01", "other"), Rating::NotEvidenced, 0),
+        (scope("2025-05-01", "Scorer"), Rating::NotEvidenced, 0),
     ] {
         let verified = ledger.verify(&report(&scope, &[declaration, removal]));
         assert_eq!(verified.report.outcome, Outcome::Proved, "{scope}");
@@ -707,17 +707,21 @@ fn a_period_needs_no_declaration_from_before_its_first_month() {
 }
 
 #[test]
-fn a_case_that_lacked_evidence_and_is_counted_under_another_model_rules_out_a_yes() {
+fn an_expired_case_rules_out_a_yes_only_if_it_may_belong_to_the_model() {
     let scope = Scope {
         since: Some("2025-05-01".to_owned()),
         model: Some("scorer".to_owned()),
         ..Scope::default()
     };
-    for (verdict, rating) in [("yes", None), ("not_evidenced", Some(Rating::NotEvidenced))] {
+    for (model, verdict, rating) in [
+        ("other", "no", None),
+        ("", "yes", None),
+        ("", "not_evidenced", Some(Rating::NotEvidenced)),
+    ] {
         let mut ledger = Ledger::new();
         let case = ledger.decide("two-models", &json!({}));
         let sample = &mut ledger.indexed.sample;
-        indexed::expire(sample, &[case], "other", verdict);
+        indexed::expire(sample, &[case], model, verdict);
 
         let expired = crate::Expired::of(&scope, &sample.entries).unwrap();
         assert_eq!(expired.rating(), rating, "{verdict}");

@@ -15,7 +15,7 @@ use super::{Reporter, programs};
 use crate::Cluster;
 
 const NAME: &str = "candor-console";
-const ADMINISTRATOR: &str = "administrator";
+pub(super) const ADMINISTRATOR: &str = "administrator";
 
 /// Offset of the console's port from the cluster's base port.
 const PORT_OFFSET: u16 = 90;
@@ -25,20 +25,19 @@ pub(super) fn find(reporter: &dyn Reporter) -> anyhow::Result<PathBuf> {
     programs::find(NAME, reporter)
 }
 
-/// Adds the token that can let the console's user edit the settings.
+/// Adds the token of the person whom the console's link signs in.
 pub(super) fn add_token(folder: &DevDirectory, cluster: &Cluster) -> anyhow::Result<()> {
     let tenant = &cluster.principal("service-a")?.tenant;
-    let rights = [Right::Read, Right::Write, Right::Admin];
+    let rights = [Right::Read, Right::Write, Right::Audit, Right::Admin];
     folder.add_token(tenant, ADMINISTRATOR, &rights)
 }
 
-/// Writes the administrator's client configuration, and returns its path.
-fn write_administrator_config(folder: &DevDirectory) -> anyhow::Result<PathBuf> {
+/// Writes the administrator's client configuration.
+fn write_administrator_config(folder: &DevDirectory) -> anyhow::Result<()> {
     let client = read_text(&folder.path("client.toml"))?;
     let text = client.replace("service-a.token", &format!("{ADMINISTRATOR}.token"));
     let path = folder.path(format!("{ADMINISTRATOR}.toml"));
-    file::replace(&path, text).with_context(|| format!("cannot write `{}`", path.display()))?;
-    Ok(path)
+    file::replace(&path, text).with_context(|| format!("cannot write `{}`", path.display()))
 }
 
 /// Runs the console until the future is dropped. The console prints its sign-in link.
@@ -53,19 +52,7 @@ pub(super) async fn run(
         console_folder.display()
     ));
 
-    let config = write_administrator_config(folder)?.display().to_string();
-    let grant = [
-        "role",
-        "grant",
-        "administer",
-        "service-a",
-        "--config",
-        &config,
-    ];
-    reporter.notice(&format!(
-        "to edit the settings in the console, run once: {}",
-        programs::command_line(&["candor".to_owned()], &grant)
-    ));
+    write_administrator_config(folder)?;
 
     let listen = format!(
         "127.0.0.1:{}",
@@ -76,6 +63,8 @@ pub(super) async fn run(
     command
         .args(["serve", "--link", "--listen", &listen, "--config"])
         .arg(folder.path("client.toml"))
+        .arg("--link-token-file")
+        .arg(folder.token_path(ADMINISTRATOR))
         .arg("--folder")
         .arg(console_folder);
 

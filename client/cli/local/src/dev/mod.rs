@@ -27,6 +27,7 @@ mod supervisor;
 use anchoring::Anchoring;
 use auditor::Auditor;
 use directory::{DevDirectory, RequestedLayout};
+use sample::Sample;
 use supervisor::{supervise_all, with_log_tail};
 
 /// Time for a node to shut down, which includes transferring leadership and writing its marker.
@@ -121,6 +122,7 @@ pub struct Dev<'a> {
     cluster: Cluster,
     auditor: Auditor,
     console: Option<PathBuf>,
+    sample: Option<Sample>,
 }
 
 impl<'a> Dev<'a> {
@@ -151,14 +153,15 @@ impl<'a> Dev<'a> {
         );
 
         anchoring::add_tokens(&folder)?;
-        if options.console {
+        if options.console || options.sample_data {
             console::add_token(&folder, &cluster)?;
         }
         if options.demo {
             demo::add_tokens(&folder)?;
         }
+        let mut sample = None;
         if options.sample_data {
-            sample::add_tokens(&folder, &cluster)?;
+            sample = Sample::prepare(&folder, &cluster, reporter)?;
         }
 
         Ok(Self {
@@ -168,6 +171,7 @@ impl<'a> Dev<'a> {
             cluster,
             auditor,
             console,
+            sample,
         })
     }
 
@@ -191,7 +195,7 @@ impl<'a> Dev<'a> {
         outcome
     }
 
-    /// Starts the nodes, initializes a new cluster, and runs the demo and the sample data if
+    /// Starts the nodes, initializes a new cluster, and loads the sample and runs the demo if
     /// requested.
     async fn start(&mut self) -> anyhow::Result<()> {
         self.cluster.start_all().await.map_err(with_log_tail)?;
@@ -203,6 +207,11 @@ impl<'a> Dev<'a> {
                 "initialized cluster {id} with {nodes} node{plural}"
             ));
             self.folder.add_privacy_settings()?;
+            if let Some(sample) = self.sample.take() {
+                let loaded =
+                    Box::pin(sample.load(&self.folder, &self.cluster, self.reporter)).await;
+                loaded.context("cannot load the sample data")?;
+            }
             self.folder.register_key().await?;
             self.folder.mark_initialized()?;
         }
@@ -215,11 +224,6 @@ impl<'a> Dev<'a> {
         self.cluster.leader().await?;
         if self.options.demo {
             self.run_demo().await?;
-        }
-        if self.options.sample_data {
-            sample::load(&self.folder, &self.cluster, self.reporter)
-                .await
-                .context("cannot load the sample data: run the command again to resume")?;
         }
         Ok(())
     }

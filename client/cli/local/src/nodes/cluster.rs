@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use candor_client::{Client, ClientBuilder, TlsFiles};
 use candor_ledger::signature::SigningKeys;
+use candor_node::env::simulated_clock::DEVELOPMENT_ORIGIN;
 use candor_node::principal::token_line;
 use tempfile::TempDir;
 use tokio::time::Instant;
@@ -79,7 +80,7 @@ impl Setup {
     pub fn create(self) -> anyhow::Result<Cluster> {
         // Origins must be unique: a client would treat a second cluster with the same one as a
         // fork.
-        let origin = format!("candor-dev.local/{}", random_name());
+        let origin = format!("{DEVELOPMENT_ORIGIN}{}", random_name());
         let keys = SigningKeys::generate(&origin, &mut fill_random)?;
         let nodes = self.nodes;
         let mut cluster = Cluster::empty(self, keys)?;

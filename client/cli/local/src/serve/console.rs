@@ -25,6 +25,7 @@ pub(super) fn command(program: PathBuf, gateway: &Settings) -> Command {
     command
         .args(["serve", "--link", "--exit-with-stdin"])
         .args(["--listen", &address.to_string()])
+        .args(["--link-token-file", layout::ADMINISTRATOR_TOKEN])
         .args(["--config", layout::CLIENT_CONFIG])
         .args(["--folder", layout::CONSOLE_DATA]);
     if let Some(tls) = &gateway.tls {

@@ -10,13 +10,19 @@ use candor_admin::certs;
 use candor_client::TenantKey;
 use candor_ledger::entry::reserved;
 use candor_ledger::signature::SigningKeys;
-use candor_node::principal::Right;
+use candor_node::principal::{Right, token_line};
+use candor_services::files::read_text;
 use candor_services::secrets::{fill_random, read_secret, write_secret};
-use candor_storage::file;
+use candor_storage::file::{self, AtomicWrite};
 use rcgen::{ExtendedKeyUsagePurpose, KeyPair};
 
 use super::layout::{self, OPERATORS, TENANT};
 use crate::provision::add_token;
+
+const ADMINISTRATOR: &str = "administrator";
+
+/// With `audit`, the console's link signs the administrator in.
+const ADMINISTRATOR_RIGHTS: [Right; 4] = [Right::Read, Right::Write, Right::Audit, Right::Admin];
 
 pub(super) fn create_missing() -> anyhow::Result<()> {
     // Once a node has run, new keys would not fit. Whatever needs a lost one reports that.
@@ -69,8 +75,8 @@ fn create_tokens() -> anyhow::Result<()> {
     add(
         layout::ADMINISTRATOR_TOKEN,
         TENANT,
-        "administrator",
-        &[Read, Write, Admin],
+        ADMINISTRATOR,
+        &ADMINISTRATOR_RIGHTS,
     )?;
     add(
         layout::ANCHOR_TOKEN,
@@ -84,6 +90,23 @@ fn create_tokens() -> anyhow::Result<()> {
         "operator",
         &[Operate, Admin, AuditAll, Backup],
     )
+}
+
+/// Gives the administrator of a directory of release 0.3.0 the rights that a new one has.
+pub(super) fn let_administrator_sign_in() -> anyhow::Result<()> {
+    let token = read_secret(Path::new(layout::ADMINISTRATOR_TOKEN))?;
+    let line = |rights: &[Right]| token_line(token.trim(), TENANT, ADMINISTRATOR, rights);
+    let former = line(&[Right::Read, Right::Write, Right::Admin]);
+    let current = line(&ADMINISTRATOR_RIGHTS);
+
+    let path = Path::new(layout::TOKENS);
+    let lines = read_text(path)?.replace(former.trim(), current.trim());
+    ensure!(
+        lines.contains(current.trim()),
+        "the administrator's line in `{}` was edited: add the right `audit` to it yourself",
+        layout::TOKENS
+    );
+    Ok(AtomicWrite::new(path).private().write(lines)?)
 }
 
 /// Issues both certificates again for the same keys, so that nobody has to renew them.

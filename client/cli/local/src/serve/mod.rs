@@ -44,6 +44,7 @@ pub struct Options {
     pub upstream: Option<String>,
     pub listen: Option<SocketAddr>,
     pub backup: Option<String>,
+    pub as_administrator: bool,
 }
 
 /// The state of a server that has started.
@@ -66,6 +67,9 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
 
     locks::take_over(&directory).await?;
     prepare(&directory)?;
+    if options.as_administrator {
+        credentials::let_administrator_sign_in()?;
+    }
 
     let read_settings = || gateway::read_settings(&routes, options.listen);
     let gateway = read_settings()?;

@@ -39,7 +39,11 @@ impl VerdictChange {
     /// The question `None` is "Governed?".
     pub(crate) fn answer(&self, question: Option<Question>) -> Option<Rating> {
         let is_given = |answer: &Rating| self.0.answers.has(question, *answer);
-        Rating::ALL.into_iter().find(is_given)
+        // Published tables have no further name for a question that is not required.
+        match Rating::OF_QUESTIONS.into_iter().find(is_given)? {
+            Rating::NotRequired => Some(Rating::NotEvidenced),
+            rating => Some(rating),
+        }
     }
 }
 

@@ -13,6 +13,8 @@ use candor_records::mandate::{Approvals, Finding, Judgement, Rating, judge};
 use candor_records::schema::RecordKind;
 use candor_runtime::now;
 
+use crate::web::Console;
+
 /// A case, with everything that its verdict depends on.
 pub(super) struct CaseJudge<'s> {
     story: &'s Story,
@@ -29,14 +31,24 @@ pub(super) struct Consequence {
 }
 
 impl<'s> CaseJudge<'s> {
-    pub(super) fn new(story: &'s Story, approvers: Vec<String>) -> Self {
+    pub(super) fn new(story: &'s Story, console: &Console) -> anyhow::Result<Self> {
         let mut approvals = story.approvals();
         approvals.prefer_roles();
-        Self {
+        approvals.set_former_approvers(console.replica.settings()?.former_approvers());
+        Ok(Self {
             story,
             approvals,
-            approvers,
-        }
+            approvers: console.approvers()?,
+        })
+    }
+
+    /// Returns the latest decision or review, by which a review names the state that its author saw.
+    pub(super) fn state(&self) -> Seq {
+        let case = self.story.case();
+        let latest = case
+            .records()
+            .rfind(|record| record.is_a(RecordKind::Decision) || record.is_a(RecordKind::Review));
+        latest.map(|record| record.entry.seq).unwrap_or_default()
     }
 
     /// Returns the verdict as of the case's checkpoint.

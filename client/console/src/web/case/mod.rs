@@ -124,7 +124,7 @@ pub(super) async fn timeline(
     let tree = Tree::for_case(entries().filter(|entry| is_on_page(entry.seq)));
     let mut timeline = Timeline::from_story(&story, tree.is_some(), conversation.is_some());
     timeline.retain(is_on_page);
-    let judge = CaseJudge::new(&story, console.approvers()?);
+    let judge = CaseJudge::new(&story, &console)?;
     let judgement = judge.verdict();
     let checkpoint = trail.checkpoint.as_ref();
     let as_of = checkpoint.map(|checkpoint| as_of(checkpoint, Seq(0)));

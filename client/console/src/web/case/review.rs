@@ -1,8 +1,11 @@
 //! Records a human review of a case.
 
+use std::sync::Arc;
+
+use anyhow::ensure;
 use axum::extract::State;
 use axum::response::Redirect;
-use candor_client::{ChangeOptions, Client, NewRecord};
+use candor_client::{ChangeOptions, NewRecord};
 use candor_ledger::canonical::Object;
 use candor_records::mandate::Rating;
 use candor_records::review::ReviewAction;
@@ -22,6 +25,8 @@ const DESPITE_VIOLATION: &str = "despite-violation";
 /// What the form tells its user about the case's mandate.
 #[derive(Default)]
 pub(super) struct ReviewForm {
+    /// The [state](CaseJudge::state) that the page shows.
+    pub(super) seen: u64,
     /// The results that the mandate allows, if it lists them.
     pub(super) results: Option<Vec<String>>,
     /// Why any review by this user would be a violation.
@@ -37,6 +42,7 @@ impl ReviewForm {
         if !frame.may_append() {
             return form;
         }
+        form.seen = judge.state().0;
         form.results = judge.allowed_results();
 
         let action = ReviewAction::Confirm.name().into();
@@ -83,10 +89,21 @@ pub(in crate::web) async fn record(
     // A script names no page on which it could be asked, and means its request.
     let is_confirmed = form.get(DESPITE_VIOLATION) == "yes" || !form.has("page");
     let actor = Frame::current().actor().to_owned();
-    let approvers = console.approvers()?;
+    let seen = parse_seen(form)?;
+    let shared = Arc::clone(&console);
     let change = async move {
-        if !is_confirmed {
-            Box::pin(refuse_violation(&client, approvers, &actor, &record)).await?;
+        if seen.is_some() || !is_confirmed {
+            // The case, its mandate or the user's role may have changed since the page was shown.
+            let story = Box::pin(client.story(&record.subject, false)).await?;
+            let judge = CaseJudge::new(&story, &shared)?;
+            ensure!(
+                seen.is_none_or(|seen| seen >= judge.state().0),
+                "Nothing was recorded: the case was decided or reviewed again since you opened it. \
+                 Read it as it stands now, and then record your review."
+            );
+            if !is_confirmed {
+                refuse_violation(&judge, &actor, client.ledger_fields(&record))?;
+            }
         }
 
         let entry = client.add_record(record, ChangeOptions::default()).await?;
@@ -100,17 +117,13 @@ pub(in crate::web) async fn record(
     submission.once(&console, &page, change).await
 }
 
-/// Fails if the review would be a violation. It reads the case again, because the mandate or the
-/// user's role may have changed since the page was shown.
-async fn refuse_violation(
-    client: &Client,
-    approvers: Vec<String>,
-    actor: &str,
-    review: &NewRecord,
-) -> anyhow::Result<()> {
-    let story = client.story(&review.subject, false).await?;
-    let fields = client.ledger_fields(review);
-    let consequence = CaseJudge::new(&story, approvers).consequence(actor, fields);
+fn parse_seen(form: &Fields) -> anyhow::Result<Option<u64>> {
+    Ok(form.optional("seen").map(|text| text.parse()).transpose()?)
+}
+
+/// Fails if a review with these fields would be a violation.
+fn refuse_violation(judge: &CaseJudge<'_>, actor: &str, fields: Object) -> anyhow::Result<()> {
+    let consequence = judge.consequence(actor, fields);
     match consequence.as_ref().and_then(describe_violation) {
         Some(text) => Err(invalid(
             DESPITE_VIOLATION,
@@ -138,6 +151,7 @@ fn review_record(form: &Fields) -> anyhow::Result<NewRecord> {
     let fields = RecordFields::new(RecordKind::Review)
         .with(field::REVIEW_ACTION, action)
         .with(field::REVIEWER, form.word("reviewer")?)
+        .with_optional(field::CANDOR_SEEN, parse_seen(form)?)
         .with_optional(field::PREDICTION, form.optional("prediction"))
         .with_optional(
             field::REASON_CODE,

@@ -34,7 +34,7 @@ pub(super) struct CaseSummary {
 
 struct CaseVerdict {
     rating: Rating,
-    /// The reasons that decided it, unless it is a yes.
+    /// The reasons that decided it. For a yes, they name the terms that were kept.
     reasons: Vec<CitedReason>,
     answers: Vec<(Question, Rating, Vec<CitedReason>)>,
 }
@@ -187,9 +187,8 @@ impl CaseVerdict {
             (question, judgement.rating_of(question), reasons(relevant))
         };
 
-        let deciding = findings().filter(|finding| {
-            finding.question.is_binding() && finding.rating() == rating && rating != Rating::Yes
-        });
+        let deciding = findings()
+            .filter(|finding| finding.question.is_binding() && finding.rating() == rating);
         let mut reasons = reasons(deciding);
 
         // One late approval gives such a reason to every question.
@@ -208,14 +207,11 @@ impl CaseVerdict {
 
     fn sentence(&self) -> &'static str {
         match self.rating {
-            Rating::Yes => {
-                "This was within what was approved. The model had an approval, the right people \
-                 acted, everything required is recorded, and the result kept to the mandate."
-            }
+            Rating::Yes => "This was within what was approved.",
             Rating::No => "This was not within what was approved.",
             Rating::AsStated => {
-                "This was within what was approved only if you believe the times that its records \
-                 state. They reached the ledger too late to prove it."
+                "This was within what was approved only if you believe what its records state. A yes \
+                 needs records that are dated, timely and independent."
             }
             _ => "The records do not show whether this was within what was approved.",
         }
@@ -226,6 +222,7 @@ impl CaseVerdict {
 fn class(rating: impl Borrow<Rating>, is_binding: bool) -> &'static str {
     match rating.borrow() {
         Rating::Yes => "ok",
+        Rating::NotRequired => "neutral",
         Rating::No if is_binding => "bad",
         _ => "warn",
     }

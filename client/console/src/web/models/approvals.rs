@@ -3,8 +3,10 @@
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Entry, Model, Subject};
 use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
 use candor_records::json::from_canonical;
 use candor_records::mandate::{Document, Mandate, Signatures, document_title};
+use candor_records::privacy::ERASABLE_FIELDS_ROLE;
 use candor_records::schema::{ModelEvent, field};
 use candor_records::view::Record;
 use candor_runtime::now;
@@ -18,6 +20,7 @@ pub(super) struct Approval {
     pub(super) seq: Seq,
     pub(super) actor: String,
     pub(super) recorded: String,
+    pub(super) time: Micros,
     /// What was approved, as it was recorded.
     pub(super) proposal: Proposal,
     pub(super) mandate: Option<Mandate>,
@@ -76,17 +79,19 @@ impl Approval {
             .map(from_canonical);
         let mandate = terms.clone().map(|terms| Mandate::parse(&terms.into()));
         let problem = match &mandate {
-            Some(Ok(_)) => None,
             Some(Err(error)) => Some(format!("Its mandate is invalid: {}.", escape_text(error))),
-            None => {
-                Some("It has no mandate, so no decision can be shown to keep to one.".to_owned())
-            }
+            None if event.body.content.contains_key(ERASABLE_FIELDS_ROLE) => Some(
+                "It has no permanent mandate, so no decision can be shown to keep to one."
+                    .to_owned(),
+            ),
+            Some(Ok(_)) | None => None,
         };
 
         Self {
             seq: event.entry.seq,
             actor: event.entry.actor.clone(),
             recorded: format_time(event.entry.time),
+            time: event.entry.time,
             proposal: Proposal {
                 mandate: terms.unwrap_or_default(),
                 artifact: event.get(field::ARTIFACT).map(str::to_owned),

@@ -22,10 +22,10 @@ use serde_json::json;
 
 use super::approvals::Approval;
 use super::terms::Proposal;
-use super::version_in_form;
+use super::{recent, version_in_form};
 use crate::governance::Judge;
 use crate::web::error::PageError;
-use crate::web::form::{Fields, invalid};
+use crate::web::form::{Fields, InField as _, invalid};
 use crate::web::status::Status;
 use crate::web::submission::{Outcome, Submission};
 use crate::web::tasks::record_task;
@@ -86,7 +86,17 @@ pub(super) async fn save(
     let form = submission.fields.clone();
     let client = submission.user.client.clone();
     let (subject, page) = version_in_form(&form)?;
-    let proposal = Proposal::from_form(&form)?;
+    let mut proposal = Proposal::from_form(&form)?;
+    if form.has("derive-reference")
+        && let Subject::Model(model) = &subject
+    {
+        let reference = recent::reference(&console.view().await?.tables, model).await;
+        proposal.mandate.insert(
+            "reference".to_owned(),
+            reference.in_field("derive-reference")?,
+        );
+    }
+
     // Refuse a draft that could not be approved.
     approval_record(&client, &subject, &proposal)?;
 
@@ -135,16 +145,26 @@ pub(super) async fn approve(
         let _changing = shared.tasks.settings.lock().await;
         let draft = MandateDraft::read_unchanged(folder, &subject, &form)?;
         let draft = draft.context("This version has no draft.")?;
-        require_approver(&shared, &client).await?;
-
         let record = approval_record(&client, &subject, &draft.proposal)?;
+        shared.claim_first_roles(&client).await?;
+        require_approver(&shared, &client).await?;
+        let is_named = !shared.approvers()?.is_empty()
+            || client.roles().await?.is_reserved(Role::Approve, NOW);
+
         let entry = client.add_record(record, ChangeOptions::default()).await?;
 
         let seq = entry.seq();
         let actor = &entry.entry.actor;
         let text = format!("The mandate is approved in entry {seq}, under the name {actor}.");
         Ok(match std::fs::remove_file(draft_path(folder, &subject)) {
-            Ok(()) => Outcome::new(Status::Ok, text),
+            Ok(()) if is_named => Outcome::new(Status::Ok, text),
+            Ok(()) => {
+                let text = format!(
+                    "{text} But it does not count, because nobody is named as an approver. Have an \
+                     administrator give you that role under People, and approve again."
+                );
+                Outcome::new(Status::Attention, text)
+            }
             Err(error) => {
                 let text = format!("{text} Its draft could not be removed: {error}.");
                 Outcome::new(Status::Attention, text)

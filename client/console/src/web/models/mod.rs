@@ -16,6 +16,7 @@ use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray, UInt64Array};
 mod approvals;
 mod documents;
 mod draft;
+mod recent;
 mod terms;
 #[cfg(test)]
 mod tests;

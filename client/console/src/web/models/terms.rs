@@ -42,6 +42,11 @@ impl Proposal {
 
         prepend(&mut terms, "bounds", parse_bounds(form)?);
         prepend(&mut terms, "authorities", parse_authority(form));
+        let limits_tools = form.has("only-tools") || terms.contains_key("tools");
+        prepend(&mut terms, "tools", chosen(form, "tools"));
+        if limits_tools {
+            terms.entry("tools").or_insert(json!([]));
+        }
 
         let outcome = parse_hours(form, "outcome-hours")?;
         let outcome = outcome.map(|hours| json!({"kind": "outcome", "within_hours": hours}));
@@ -79,6 +84,12 @@ impl Proposal {
                 terms.remove(name);
                 set(name, value);
             }
+        }
+
+        if let Some(tools) = terms.get("tools").and_then(join_list) {
+            terms.remove("tools");
+            set("only-tools", "yes".to_owned());
+            set("tools", tools);
         }
 
         let mut requires = take_object(&mut terms, "requires");
@@ -133,7 +144,7 @@ fn parse_other_terms(text: &str) -> Result<Object, String> {
 
 fn parse_bounds(form: &Fields) -> anyhow::Result<Vec<Value>> {
     let mut bounds = Vec::new();
-    let results = split_list(form.get("results"));
+    let results = chosen(form, "results");
     if !results.is_empty() {
         bounds.push(json!({"field": "prediction", "one_of": results}));
     }
@@ -161,8 +172,8 @@ fn parse_bounds(form: &Fields) -> anyhow::Result<Vec<Value>> {
 
 /// Returns the form's authority, or `None` if all its inputs are empty.
 fn parse_authority(form: &Fields) -> Option<Value> {
-    let decide = split_list(form.get("decide"));
-    let review = split_list(form.get("review"));
+    let decide = chosen(form, "decide");
+    let review = chosen(form, "review");
     let name = form.optional("authority");
     if name.is_none() && decide.is_empty() && review.is_empty() {
         return None;
@@ -177,7 +188,18 @@ fn parse_hours(form: &Fields, name: &str) -> anyhow::Result<Option<u32>> {
     hours.map_err(|_| invalid(name, "Enter a whole number of hours, such as 48."))
 }
 
-fn split_list(text: &str) -> Vec<String> {
+/// Returns the values that were typed into an input, and those that were ticked beside it.
+fn chosen(form: &Fields, input: &str) -> Vec<String> {
+    let mut values = split_list(form.get(input));
+    for ticked in form.all(&format!("known-{input}")) {
+        if !values.contains(ticked) {
+            values.push(ticked.clone());
+        }
+    }
+    values
+}
+
+pub(super) fn split_list(text: &str) -> Vec<String> {
     text.split(',')
         .map(str::trim)
         .filter(|text| !text.is_empty())

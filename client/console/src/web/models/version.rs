@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use askama::Template;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
-use candor_ledger::entry::Entry;
-use candor_records::mandate::{DOCUMENT_KINDS, Mandate};
+use candor_ledger::entry::{Entry, Model};
+use candor_records::mandate::{DOCUMENT_KINDS, Mandate, Preview, Rating};
 use candor_records::names;
+use candor_runtime::now;
 
 use super::approvals::{self, Approval};
 use super::documents::{DocumentGroup, document_groups};
 use super::draft::{self, MandateDraft};
-use super::terms::Proposal;
+use super::recent::{self, KnownValues};
+use super::terms::{Proposal, split_list};
 use super::{escape_text, lifecycles, model_subject, version_url};
 use crate::governance::Judge;
 use crate::replica::expired_cases::ExpiredCases;
@@ -24,11 +26,15 @@ use crate::web::error::{PageError, PageResult, render};
 use crate::web::form::Fields;
 use crate::web::frame::{Frame, url};
 use crate::web::listing::{Listing, ROWS_COMPACT, badge};
+use crate::web::people::{Member, members};
 use crate::web::session::User;
 use crate::web::submission::{HiddenFields, Outcome, OutcomeParams};
 use crate::web::unit::display_name;
 use crate::web::upload::FILE_MIB_MAX;
 use crate::web::view::View;
+
+/// The actor under which `candor serve` records model calls.
+const GATEWAY: &str = "gateway";
 
 const VERSIONS_SQL: &str = "SELECT model_version, MAX(seq) FROM entries
     WHERE model IN ($name, as_stored($name)) AND model_version IS NOT NULL AND kind IN ('decision', 'inference', 'model')
@@ -55,6 +61,12 @@ struct VersionPage {
     outcome: Option<Outcome>,
     approvals: Vec<Approval>,
     draft: Option<MandateDraft>,
+    /// How the draft would have judged recent cases.
+    preview: Option<Preview>,
+    known: KnownValues,
+    /// The actors who have a token or a role. It is empty if the nodes do not list them.
+    members: Vec<Member>,
+    is_administrator: bool,
     /// The actors whose approval would count now. `None` if nobody was ever named.
     accepted: Option<Vec<String>>,
     /// The initial values of the form for a draft.
@@ -107,6 +119,13 @@ pub(super) async fn page(
         Err(_) => None,
     };
 
+    let model = Model {
+        name: names::name(&name),
+        version: names::name(&version),
+    };
+    let cases = recent::cases(&view.tables, &model).await?;
+    let members = members(&console, &user.client).await.unwrap_or_default();
+
     let expired = ExpiredCases::of(&view.snapshot).with_model(&name);
     let latest = approvals.first().map(|approval| &approval.proposal);
     let initial = draft.as_ref().map(|draft| &draft.proposal).or(latest);
@@ -118,6 +137,12 @@ pub(super) async fn page(
         document_groups: documents(&lifecycle, &approvals),
         expired: expired.sums().note(),
         tables: tables(&view, &name, &version).await?,
+        preview: draft
+            .as_ref()
+            .and_then(|draft| preview(&draft.proposal, model, &cases)),
+        known: known_values(&cases, &members),
+        members,
+        is_administrator: console.may_administer().await?,
         approvals,
         draft,
         accepted,
@@ -126,6 +151,33 @@ pub(super) async fn page(
         guard: HiddenFields::new(&user),
         as_of: view.snapshot.as_of(),
     })
+}
+
+fn preview(proposal: &Proposal, model: Model, cases: &[Vec<Entry>]) -> Option<Preview> {
+    let mandate = Mandate::parse(&proposal.mandate.clone().into()).ok()?;
+    let mut preview = Preview::new(
+        model,
+        mandate,
+        proposal.artifact.clone(),
+        Frame::current().actor(),
+    );
+    for case in cases {
+        preview.add(&Vec::from_iter(case), now());
+    }
+    Some(preview)
+}
+
+/// Offers the programs as deciders only if no case shows who really decides.
+fn known_values(cases: &[Vec<Entry>], members: &[Member]) -> KnownValues {
+    let mut known = KnownValues::of(cases);
+    for member in members.iter().filter(|member| member.may_record()) {
+        if !member.is_program() {
+            known.add("review", &member.actor);
+        } else if cases.is_empty() {
+            known.add("decide", &member.actor);
+        }
+    }
+    known
 }
 
 /// Returns a model's versions, beginning with the one that has the newest record.
@@ -227,6 +279,24 @@ impl VersionPage {
             let text = "These terms let you decide. If you approve them, each of your own decisions is a violation.";
             warnings.push(text.to_owned());
         }
+        let is_member = |name: &str| self.members.iter().any(|member| member.actor == name);
+        let is_untried = self.preview.as_ref().and_then(Preview::worst).is_none();
+        let deciders: Vec<_> = mandate.deciders().collect();
+        if is_untried && is_member(GATEWAY) && !deciders.is_empty() && !deciders.contains(&GATEWAY)
+        {
+            warnings.push(format!(
+                "Calls through the gateway are recorded as {GATEWAY}. These terms would make each \
+                 such call of this model a violation."
+            ));
+        }
+        for name in mandate.deciders().chain(mandate.reviewers()) {
+            if !self.members.is_empty() && !is_member(name) {
+                let name = escape_text(name);
+                warnings.push(format!(
+                    "Nobody named {name} has access now. Check the spelling."
+                ));
+            }
+        }
         for reviewer in mandate.self_reviewers() {
             let reviewer = escape_text(reviewer);
             warnings.push(format!(
@@ -234,6 +304,20 @@ impl VersionPage {
             ));
         }
         warnings
+    }
+
+    /// Returns the known values of an input that its initial text lacks.
+    fn choices(&self, input: &str) -> Vec<&str> {
+        let typed = split_list(self.terms.get(input));
+        self.known
+            .get(input)
+            .filter(|value| typed.iter().all(|other| other != value))
+            .collect()
+    }
+
+    /// Returns the URL of a report on the cases that an approval can cover.
+    fn report_since(&self, approval: &Approval) -> String {
+        format!("{}&since={}&check=1", self.about("/report"), approval.time)
     }
 
     fn draft_digest(&self) -> String {
@@ -255,6 +339,16 @@ impl VersionPage {
 /// Returns the class of the badge for an approval's state.
 fn class(state: &str) -> &'static str {
     badge("approval", state).unwrap_or("neutral")
+}
+
+/// Returns the class of the notice with a preview's summary.
+fn preview_class(preview: &Preview) -> &'static str {
+    match preview.worst() {
+        None => "",
+        Some(Rating::Yes) => "ok",
+        Some(Rating::No) => "bad",
+        Some(_) => "warn",
+    }
 }
 
 /// Describes a proposal in sentences, and as JSON.

@@ -236,7 +236,7 @@ fn describe_scope(rule: &RetentionRule) -> String {
     }
 }
 
-fn describe_role(role: Role) -> &'static str {
+pub(super) fn describe_role(role: Role) -> &'static str {
     match role {
         Role::Administer => "Change roles and settings",
         Role::Approve => "Approve models",
@@ -275,5 +275,6 @@ fn title(version: &Version) -> &'static str {
         Section::SignIn => "Sign-in",
         Section::Approvers => "Earlier approvers",
         Section::Safeguards => "Safeguards",
+        Section::Fairness => "Analyses of fairness",
     }
 }

@@ -7,13 +7,11 @@ use std::sync::Arc;
 use axum::Router;
 use axum::response::Redirect;
 use axum::routing::{get, post};
-use candor_client::{ChangeOptions, Client, NewRecord, Recorded};
-use candor_ledger::entry::Subject;
+use candor_client::Client;
 use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 use candor_runtime::now;
-use serde_json::Value;
 
 mod access;
 mod answers;
@@ -32,12 +30,9 @@ mod witnesses;
 
 use super::Console;
 use super::status::ChecklistItem;
-use super::submission::TASKS_CASE;
 use super::unit::{format_time, pluralize};
+pub(super) use crate::task_log::record_task;
 use cached::Cached;
-
-/// The kind under which changes of settings and retention runs are recorded.
-const KIND: &str = "console_task";
 
 /// The options of `serve` that name evidence from outside the operator.
 #[derive(clap::Args)]
@@ -123,25 +118,6 @@ pub(super) fn routes() -> Router<Arc<Console>> {
 /// Follows the retention schedule for ever.
 pub(super) async fn follow_schedule(console: Arc<Console>) {
     runs::follow_schedule(console).await;
-}
-
-/// Records a task under the client's actor. All fields are permanent.
-pub(super) async fn record_task(
-    client: &Client,
-    task: &str,
-    mut fields: Value,
-) -> anyhow::Result<Recorded> {
-    let mut names = Vec::new();
-    if let Some(fields) = fields.as_object_mut() {
-        fields.insert("task".to_owned(), task.into());
-        names.extend(fields.keys().cloned());
-    }
-
-    let subject = Subject::Decision(TASKS_CASE.to_owned());
-    let schema = candor_records::schema_of(KIND);
-    let record = NewRecord::new(subject, KIND, &schema, &fields.to_string())?;
-    let client = client.clone().with_permanent_fields(&names);
-    Ok(client.add_record(record, ChangeOptions::default()).await?)
 }
 
 /// Prepares recorded text for display.

@@ -409,7 +409,7 @@ fn check_retention_schedule(console: &Console) -> anyhow::Result<Check> {
 fn check_approvers(judge: &Judge) -> Check {
     let approvers = judge.current_approvers();
     if approvers.is_empty() {
-        let text = "None is listed, so no approval counts as authorised.";
+        let text = "None is listed, so no approval counts as authorised. Name one under People.";
         return (Status::Attention, text.to_owned());
     }
     let names = escape_text(Some(&approvers.join(", ")));

@@ -171,13 +171,6 @@ fn base_of(settings: &Settings, folder: &Path) -> anyhow::Result<String> {
     })
 }
 
-/// Returns whether rules that the ledger lacks must stay out of it. Only `settings import` moves a
-/// file's rules there, or makes SQL permanent.
-fn needs_file(folder: &Path, rows: &[RuleInput]) -> anyhow::Result<bool> {
-    let has_sql = rows.iter().any(|row| !row.condition.is_empty());
-    Ok(has_sql || !read_rules_file(folder)?.is_empty())
-}
-
 /// Saves `change` in the ledger, or without one the rules in their file. Fails unless `base` is
 /// still in force.
 async fn save(
@@ -295,15 +288,16 @@ impl RulesPage {
     ) -> anyhow::Result<Self> {
         let is_administrator = console.may_administer().await?;
         let is_recorded = console.is_recorded(Section::Retention)?;
-        let saves_to_ledger =
-            is_recorded || (is_administrator && !needs_file(&console.folder, &rows)?);
+        // Only `settings import` moves a file's rules into the ledger.
+        let has_file = !read_rules_file(&console.folder)?.is_empty();
+        let saves_to_ledger = is_recorded || (!has_file && console.has_administrator().await?);
 
         // The empty row lets the user add a rule.
         rows.push(RuleInput::default());
         let state = schedule::ScheduleState::read(&console.folder);
         Ok(Self {
             saves_to_ledger,
-            may_save: is_administrator || (!is_recorded && Frame::current().may_write()),
+            may_save: is_administrator || (!saves_to_ledger && Frame::current().may_write()),
             rows,
             replica_days,
             expiry: ExpiryInput::default(),
@@ -384,27 +378,5 @@ impl RuleInput {
             rule.category = optional(&self.category);
         }
         Ok(rule)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "test")]
-
-    use super::{FILE, RuleInput, needs_file};
-
-    #[test]
-    fn the_editor_moves_neither_a_file_nor_sql_into_the_ledger() {
-        let folder = tempfile::tempdir().unwrap();
-        let plain = [RuleInput::default()];
-        let with_sql = [RuleInput {
-            condition: "decision = 'anna'".to_owned(),
-            ..RuleInput::default()
-        }];
-        assert!(!needs_file(folder.path(), &plain).unwrap());
-        assert!(needs_file(folder.path(), &with_sql).unwrap());
-
-        std::fs::write(folder.path().join(FILE), "[[rule]]\npreset = 'fca'").unwrap();
-        assert!(needs_file(folder.path(), &plain).unwrap());
     }
 }

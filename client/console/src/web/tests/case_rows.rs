@@ -22,6 +22,7 @@ fn ids() -> HashSet<String> {
 fn add(ledger: &Ledger, records: &Value) {
     let good = json!({
         "model": "m", "model_version": "1", "prediction": "no", "confidence": 0.9, "source_id": "row",
+        "occurred": ledger.now().to_string(),
     });
     ledger.add_all(&good, records);
 }

@@ -72,6 +72,13 @@ fn imported_history_is_not_green_and_a_second_person_is_found() {
     });
 }
 
+fn imported_now(ledger: &Ledger) -> serde_json::Value {
+    json!({
+        "model": "m", "model_version": "1", "source_id": "row", "prediction": "no",
+        "occurred": ledger.now().to_string(),
+    })
+}
+
 fn approve(ledger: &Ledger) {
     ledger.write("approvers", "risk");
     let mandate = json!({
@@ -88,7 +95,7 @@ fn approve(ledger: &Ledger) {
 fn retracting_a_violation_does_not_turn_the_overview_green() {
     with_ledger(async |ledger| {
         approve(&ledger);
-        let common = json!({"model": "m", "model_version": "1", "source_id": "row"});
+        let common = imported_now(&ledger);
 
         for (prediction, answer) in [("no", "Yes."), ("maybe", "As stated afterwards.")] {
             let records = json!([{"id": "kept", "prediction": "no"}, {"id": prediction, "prediction": prediction}]);
@@ -109,8 +116,7 @@ fn retracting_a_violation_does_not_turn_the_overview_green() {
 fn a_later_violation_in_a_retracted_case_ends_the_green_overview() {
     with_ledger(async |ledger| {
         approve(&ledger);
-        let common =
-            json!({"model": "m", "model_version": "1", "source_id": "row", "prediction": "no"});
+        let common = imported_now(&ledger);
         ledger.add_all(&common, &json!([{"id": "kept"}, {"id": "gone"}]));
         ledger.add(json!({
             "id": "gone", "kind": "import_retraction", "by": "officer",

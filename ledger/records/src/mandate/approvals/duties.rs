@@ -145,6 +145,9 @@ impl Approvals {
         at: Seq,
         approvers: &[String],
     ) -> Option<(Answer, String)> {
+        let former = self.former_approvers.range(at..).next();
+        let approvers = former.map_or(approvers, |(_, actors)| actors);
+
         let is_reserved = self.roles().is_reserved(Role::Approve, at);
         if !self.roles().permits(actor, Role::Approve, at) {
             let reason = format!("`{actor}` recorded the approval without the role `approve`");

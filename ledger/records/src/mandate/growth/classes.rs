@@ -30,7 +30,8 @@ pub(super) struct Class {
     names: Vec<Option<String>>,
     /// For a use: its approval under each reading, and then those of any version.
     approvals: Vec<Option<Seq>>,
-    /// Whether it states a review, how it counts as evidence, and what a call supplies to decisions.
+    /// Whether it states a review or a result, whether it got an answer, how it counts as evidence,
+    /// and what a call supplies to decisions.
     traits: Vec<bool>,
     action: Option<ReviewAction>,
 }
@@ -118,6 +119,7 @@ impl Class {
         } else if record.is_a(RecordKind::Review) {
             class.kind = record.kind();
             class.action = record.get(field::REVIEW_ACTION);
+            class.traits.push(record.has(field::PREDICTION));
         } else if record.is_model_use() {
             let model = model_names(record).map(|name| name.map(Cow::into_owned));
             let names = [record.get(field::CATEGORY), record.get(field::AUTHORITY)];
@@ -128,6 +130,7 @@ impl Class {
                 .names
                 .extend(names.into_iter().chain(actors).map(owned));
             class.traits.push(Review::stated_in(record).is_some());
+            class.traits.push(record.is_unanswered());
 
             let possible = approvals.of_any_version(record).into_iter();
             class.approvals = possible.map(|approval| Some(approval.seq)).collect();

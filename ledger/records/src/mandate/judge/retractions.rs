@@ -59,7 +59,7 @@ pub(super) fn own_retraction(
     let open = judgement
         .findings
         .into_iter()
-        .find(|finding| finding.answer != Yes && finding.question.is_binding())?;
+        .find(|finding| !finding.is_satisfied() && finding.question.is_binding())?;
 
     let actor = &own.entry.actor;
     let reason = format!("`{actor}` retracted records that gave no yes, and is not independent");

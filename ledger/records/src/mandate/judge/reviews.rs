@@ -6,6 +6,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::Role;
 
 use super::Judge;
+use crate::mandate::approvals::Event;
 use crate::mandate::approvals::duties::{Author, Standing, deciders};
 use crate::mandate::due::is_in_order;
 use crate::mandate::evidence::is_unreadable;
@@ -159,8 +160,8 @@ impl<'a> Judge<'a> {
         let is_valid = |review: Record<'a>| is_in_order(review, record, reading);
         if self.reviews_after(record, None).into_iter().any(is_valid) {
             self.check_readable_review(WithinBounds, record);
-            // Without a mandate the answer is open already.
-            if model_use.terms().is_some() {
+            // Without known terms the answer is open already.
+            if model_use.approval.is_some_and(Event::has_known_terms) {
                 let suffices = |reviews: Vec<Record<'a>>| reviews.into_iter().any(is_valid);
                 self.check_independent_review(WithinBounds, record, None, suffices);
             }

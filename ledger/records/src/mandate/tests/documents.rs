@@ -54,7 +54,7 @@ Under the authority "desk", service may decide, and anna may review.
 The prediction is "approved" or "declined".
 The confidence is at least 0.9, or a person reviews the decision within 2 hours.
 The verdict of the guardrail "bias" is "passed".
-Only these may be called: "search" and any tool of the server "docs".
+Only these may be called: "search" and any tool of the server "docs". This covers the calls that are observed, not code that an application runs by itself.
 Each decision states its policy.
 Each case has its outcome recorded within 24 hours.
 Impact assessment.

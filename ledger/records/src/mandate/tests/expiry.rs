@@ -61,6 +61,38 @@ fn an_expiring_case_is_counted_with_its_verdict_and_a_missing_review_as_missed()
 }
 
 #[test]
+fn only_a_tenant_with_safeguards_counts_by_rules_that_a_released_checker_lacks() {
+    let mut records = governed();
+    records[1]["mandate"] = json!({});
+    let mut all = entries(&records);
+    all.push(setting(
+        &all[0],
+        5,
+        "approvers",
+        &json!({"actors": ["risk"]}),
+    ));
+    all.push(setting(
+        &all[0],
+        6,
+        "safeguards",
+        &json!({"minimum_periods": true}),
+    ));
+
+    let verdict = |first_list| count(&all, Seq(first_list), &all[2..5]).remove(0).verdict;
+    assert_eq!([verdict(6), verdict(7)], ["not_evidenced", "yes"]);
+
+    // A report on either model must reckon with a case that used two.
+    let call = json!({"model": "other", "model_version": "1"});
+    let call = moved(&all[2], 7, all[2].subject.clone(), "inference", &call);
+    let model = |first_list| {
+        count(&all, Seq(first_list), [&all[2], &call])
+            .remove(0)
+            .model
+    };
+    assert_eq!([model(6), model(7)], ["m", ""]);
+}
+
+#[test]
 fn the_ledger_applies_the_retention_settings_that_a_console_saves() {
     let read = |value: Value| settings::parse::<Retention>(value.as_object().unwrap().clone());
     let rule = |model: &str| json!({"name": "loans", "days": 2, "model": model});

@@ -69,6 +69,12 @@ fn random_case(seed: u64) -> (Approvals, Vec<Entry>) {
         with(&review, json!({"by": "service"})),
         with(&review, json!({"action": "stop"})),
         with(&review, json!({"action": "skipped"})),
+        with(
+            &review,
+            json!({"action": "override", "prediction": "declined"}),
+        ),
+        with(&decision, json!({"prediction": "approved"})),
+        with(&call, json!({"status": "error", "model_version": null})),
         json!({"kind": "outcome", "by": "service", "action": "paid"}),
         json!({"kind": "tool", "by": "service", "tool": "read"}),
         decision,

@@ -15,6 +15,7 @@ use crate::view::Revision;
 
 mod added_records;
 mod answering_model;
+mod both_errors;
 mod cases;
 mod copies;
 mod documents;
@@ -157,7 +158,12 @@ fn each_change_to_a_governed_case_gets_its_own_answer() {
             WithinBounds,
             No,
         ),
-        ("/1/mandate", Value::Null, WithinBounds, NotEvidenced),
+        (
+            "/1/mandate",
+            json!("see the file"),
+            WithinBounds,
+            NotEvidenced,
+        ),
         ("/2/confidence", json!("0.49"), Usual, No),
     ] {
         let mut records = governed();

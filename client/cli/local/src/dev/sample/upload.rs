@@ -5,73 +5,101 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use candor_client::{
-    ChangeOptions, Client, ClientBuilder, Deduplicator, Fields, GetOptions, Lookup, Search,
-    SetItem, WaitFor,
+    ChangeOptions, Client, ClientBuilder, Fields, GetOptions, Lookup, SetItem, WaitFor,
 };
 use candor_ledger::canonical::Value;
-use candor_ledger::entry::Body;
-use candor_ledger::rules::erasure_request;
+use candor_ledger::rules::roles::{Role, RoleChange};
+use candor_records::json::to_canonical;
+use candor_sample::{Actor, Day, SampleRecord};
 use candor_services::secrets::read_secret;
-use futures::{StreamExt as _, TryStreamExt as _};
 
-use super::lender::ERASED_CUSTOMER;
-use super::year::{Actor, SampleRecord, customer};
+use super::clock::Clock;
+use crate::dev::console::ADMINISTRATOR;
 use crate::dev::directory::DevDirectory;
+use crate::provision::register_key;
 
 /// Generous, because a debug build on a busy machine is slow.
 const CALL_TIMEOUT: Duration = Duration::from_mins(2);
 
-const CACHE_TTL: Duration = Duration::from_hours(30 * 24);
+/// Ends halfway between two steps of the clock, so that no response lapses while a day is recorded.
+const CACHE_TTL: Duration = Duration::from_hours(30 * 24 + 12);
 
-/// While the nodes commit one batch, the client encrypts the next.
-const BATCH_RECORDS: usize = 256;
-const CONCURRENT_BATCHES: usize = 3;
+pub(super) struct Uploader {
+    administrator: Client,
+    clients: BTreeMap<Actor, Client>,
+}
 
-const ERASURE_REASON: &str = "gdpr-17";
+impl Uploader {
+    pub(super) fn connect(folder: &DevDirectory, clock: &Clock) -> anyhow::Result<Self> {
+        let connect = |actor: &str| {
+            let mut settings = folder.client_settings(CALL_TIMEOUT)?;
+            settings.token = Some(read_secret(&folder.token_path(actor))?.trim().to_owned());
+            anyhow::Ok(
+                ClientBuilder::from(settings)
+                    .environment(clock.environment())
+                    .build()?,
+            )
+        };
 
-/// Adds the records and erases one person. If `is_resumed`, it skips what the ledger has already.
-pub(super) async fn run(
-    folder: &DevDirectory,
-    mut records: Vec<SampleRecord>,
-    is_resumed: bool,
-) -> anyhow::Result<()> {
-    for actor in Actor::ALL {
-        let client = connect_as(folder, actor)?;
-        let mut pending: Vec<_> = records
-            .extract_if(.., |sample| sample.actor == actor)
-            .collect();
-        if is_resumed {
-            pending = without_recorded(&client, pending).await?;
+        let mut clients = BTreeMap::new();
+        for actor in Actor::ALL {
+            clients.insert(actor, connect(actor.name())?);
         }
-
-        serve_from_cache(&client, &mut pending).await?;
-        add_in_batches(&client, &pending)
-            .await
-            .with_context(|| format!("cannot add the records of `{}`", actor.name()))?;
-        if actor == Actor::Officer {
-            erase(&client).await?;
-        }
+        Ok(Self {
+            administrator: connect(ADMINISTRATOR)?,
+            clients,
+        })
     }
-    Ok(())
-}
 
-fn connect_as(folder: &DevDirectory, actor: Actor) -> anyhow::Result<Client> {
-    let mut settings = folder.client_settings(CALL_TIMEOUT)?;
-    let token = read_secret(&folder.token_path(actor.name()))?;
-    settings.token = Some(token.trim().to_owned());
-    Ok(ClientBuilder::from(settings).build()?)
-}
+    pub(super) async fn set_up(&self) -> anyhow::Result<()> {
+        register_key(&self.administrator).await?;
+        for (section, value) in candor_sample::settings() {
+            let value = value.as_object().map(to_canonical).unwrap_or_default();
+            self.administrator.record_setting(section, 1, value).await?;
+        }
+        Ok(())
+    }
 
-/// Returns the samples that the ledger does not have yet.
-async fn without_recorded(
-    client: &Client,
-    samples: Vec<SampleRecord>,
-) -> anyhow::Result<Vec<SampleRecord>> {
-    let records: Vec<_> = samples.iter().map(|sample| sample.record.clone()).collect();
-    let mut deduplicator = Deduplicator::new(client.clone());
-    let exist = deduplicator.find_imported(&records, |_| Vec::new()).await?;
-    let missing = samples.into_iter().zip(exist).filter(|(_, exists)| !exists);
-    Ok(missing.map(|(sample, _)| sample).collect())
+    pub(super) async fn add(&self, mut day: Day) -> anyhow::Result<()> {
+        for change in &day.roles {
+            self.administrator.change_role(change).await?;
+        }
+
+        let options = ChangeOptions {
+            wait_for: Some(WaitFor::Committed),
+            ..ChangeOptions::default()
+        };
+        for (actor, client) in &self.clients {
+            let mut samples: Vec<_> = day
+                .records
+                .extract_if(.., |sample| sample.actor == *actor)
+                .collect();
+            if samples.iter().any(|sample| sample.hit.is_some()) {
+                serve_from_cache(client, &mut samples).await?;
+            }
+
+            let records = samples.into_iter().map(|sample| sample.record).collect();
+            for outcome in client.add_records(records, options).await {
+                outcome.with_context(|| format!("cannot add a record of `{}`", actor.name()))?;
+            }
+
+            if *actor == Actor::Officer
+                && let Some(person) = &day.erased_person
+            {
+                Box::pin(client.erase_person(person, "gdpr-17", actor.name())).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets the user of the console's link take part.
+    pub(super) async fn hand_over(&self) -> anyhow::Result<()> {
+        for role in [Role::Administer, Role::Approve, Role::Review] {
+            let grant = RoleChange::grant(role, ADMINISTRATOR);
+            self.administrator.change_role(&grant).await?;
+        }
+        Ok(())
+    }
 }
 
 /// Reads the response of each cache hit from the cache, so that its record cites a real entry.
@@ -115,64 +143,6 @@ async fn serve_from_cache(client: &Client, records: &mut [SampleRecord]) -> anyh
             "read_seq".to_owned(),
             Value::Int(provenance.read_seq.0.try_into()?),
         );
-    }
-    Ok(())
-}
-
-async fn add_in_batches(
-    client: &Client,
-    records: &[SampleRecord],
-) -> Result<(), candor_client::Error> {
-    let options = ChangeOptions {
-        wait_for: Some(WaitFor::Committed),
-        ..ChangeOptions::default()
-    };
-    let batches = futures::stream::iter(records.chunks(BATCH_RECORDS)).map(async |batch| {
-        let batch = batch.iter().map(|sample| sample.record.clone()).collect();
-        client
-            .add_records(batch, options)
-            .await
-            .into_iter()
-            .try_for_each(|outcome| outcome.map(drop))
-    });
-    batches.buffered(CONCURRENT_BATCHES).try_collect().await
-}
-
-/// Erases one person. After an interruption, it completes the erasure without a second request.
-async fn erase(client: &Client) -> anyhow::Result<()> {
-    let person = customer(ERASED_CUSTOMER);
-    let approver = Actor::Officer.name();
-    let requests = Search {
-        kind: Some(erasure_request::KIND.to_owned()),
-        ..Search::default()
-    };
-    if client.find_records(&requests).await?.entries.is_empty() {
-        client
-            .erase_person(&person, ERASURE_REASON, approver)
-            .await?;
-        return Ok(());
-    }
-
-    let by_person = Search {
-        person: Some(person),
-        ..Search::default()
-    };
-    for event in client.find_records(&by_person).await?.entries {
-        let subject = &event.entry.subject;
-        let Body::RecordAdd(record) = &event.entry.body else {
-            continue;
-        };
-
-        let trail = client.auditlog(&subject.to_string()).await?;
-        for digest in record.content.values().map(|content| content.digest) {
-            let mut bodies = trail.entries.iter().map(|event| &event.entry.body);
-            if !bodies.any(|body| matches!(body, Body::Erase(erase) if erase.digest == digest)) {
-                let options = ChangeOptions::default();
-                client
-                    .erase(subject, digest, ERASURE_REASON, approver, options)
-                    .await?;
-            }
-        }
     }
     Ok(())
 }

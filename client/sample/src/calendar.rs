@@ -9,58 +9,84 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-pub(super) const MINUTE_MS: u64 = 60_000;
-pub(super) const HOUR_MS: u64 = 60 * MINUTE_MS;
-pub(super) const DAY_MS: u64 = 24 * HOUR_MS;
+use crate::misdeed::Misdeed;
+
+pub(crate) const MINUTE_MS: u64 = 60_000;
+pub(crate) const HOUR_MS: u64 = 60 * MINUTE_MS;
+pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// The age in days of the year's first day.
-pub(super) const DAYS: u64 = 364;
+pub(crate) const DAYS: u64 = 364;
 
-/// The holders of the sample's tokens. Their records are added in this order, because an approval
+/// The ages in days from which their successors do the work.
+pub(crate) const APPROVER_LEAVES: u64 = 150;
+pub(crate) const REVIEWER_LEAVES: u64 = 200;
+
+/// The time of day at which the day's records are shipped.
+pub(crate) const CLOSING_MS: u64 = 18 * HOUR_MS;
+
+/// The choices that determine a year.
+#[derive(Clone)]
+pub struct Plan {
+    pub seed: u64,
+    pub end: Micros,
+    /// The percentage of the usual number of cases.
+    pub volume: u64,
+    pub misdeeds: Vec<Misdeed>,
+}
+
+/// The holders of the sample's tokens. A day's records are added in this order, because an approval
 /// must be in the ledger before a decision, and a decision before its review.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Actor {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Actor {
     Platform,
     Approver,
+    NextApprover,
     Lender,
     Reviewer,
+    NextReviewer,
     Servicing,
     Assistant,
     Officer,
 }
 
 /// A record, and the actor that adds it.
-pub(super) struct SampleRecord {
-    pub(super) actor: Actor,
-    pub(super) record: NewRecord,
+pub struct SampleRecord {
+    pub actor: Actor,
+    pub(crate) time: Micros,
+    pub record: NewRecord,
     /// The request and response, if this is a call that the cache serves.
-    pub(super) hit: Option<(FingerprintFields, &'static str)>,
+    pub hit: Option<(FingerprintFields, &'static str)>,
 }
 
 /// The records of the year that ends at a given time.
-pub(super) struct Year {
-    pub(super) end: Micros,
-    pub(super) records: Vec<SampleRecord>,
+pub(crate) struct Year {
+    pub(crate) plan: Plan,
+    pub(crate) records: Vec<SampleRecord>,
     random: Xoshiro256PlusPlus,
 }
 
 impl Actor {
-    pub(super) const ALL: [Self; 7] = [
+    pub const ALL: [Self; 9] = [
         Self::Platform,
         Self::Approver,
+        Self::NextApprover,
         Self::Lender,
         Self::Reviewer,
+        Self::NextReviewer,
         Self::Servicing,
         Self::Assistant,
         Self::Officer,
     ];
 
-    pub(super) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Platform => "synthetic-ml-platform",
             Self::Approver => "synthetic-model-risk",
+            Self::NextApprover => "synthetic-risk-board",
             Self::Lender => "synthetic-lender",
             Self::Reviewer => "synthetic-credit-desk",
+            Self::NextReviewer => "synthetic-underwriting",
             Self::Servicing => "synthetic-servicing",
             Self::Assistant => "synthetic-assistant",
             Self::Officer => "synthetic-officer",
@@ -69,26 +95,41 @@ impl Actor {
 }
 
 impl Year {
-    pub(super) fn until(end: Micros) -> Self {
+    pub(crate) fn new(plan: Plan) -> Self {
         Self {
-            end,
             records: Vec::new(),
-            random: Xoshiro256PlusPlus::seed_from_u64(1),
+            random: Xoshiro256PlusPlus::seed_from_u64(plan.seed),
+            plan,
         }
     }
 
-    /// Returns midnight UTC of the day with this age. Today has the age 0.
-    pub(super) fn day(&self, age: u64) -> Micros {
-        Micros::from_millis((self.end.as_millis() / DAY_MS - age) * DAY_MS)
+    pub(crate) fn plants(&self, misdeed: Misdeed) -> bool {
+        self.plan.misdeeds.contains(&misdeed)
     }
 
-    pub(super) fn is_weekend(&self, age: u64) -> bool {
+    /// Returns when an event of a working day reaches the ledger.
+    pub(crate) fn closing(&self, time: Micros) -> Micros {
+        let midnight = time.as_millis() / DAY_MS * DAY_MS;
+        Micros::from_millis(midnight + CLOSING_MS).min(self.plan.end)
+    }
+
+    /// Scales a usual number of cases to the planned volume.
+    pub(crate) fn scaled(&mut self, count: u64) -> u64 {
+        (count * self.plan.volume + self.between(0, 99)) / 100
+    }
+
+    /// Returns midnight UTC of the day with this age. Today has the age 0.
+    pub(crate) fn day(&self, age: u64) -> Micros {
+        Micros::from_millis((self.plan.end.as_millis() / DAY_MS - age) * DAY_MS)
+    }
+
+    pub(crate) fn is_weekend(&self, age: u64) -> bool {
         // 1 January 1970 was a Thursday.
         matches!(self.day(age).as_millis() / DAY_MS % 7, 2 | 3)
     }
 
     /// Returns whether a time is in the last complete calendar month.
-    pub(super) fn is_last_month(&self, time: Micros) -> bool {
+    pub(crate) fn is_last_month(&self, time: Micros) -> bool {
         let month = |time: Micros| {
             time.to_string()
                 .chars()
@@ -97,60 +138,61 @@ impl Year {
         };
         let last_month = (0..=31)
             .map(|age| month(self.day(age)))
-            .find(|earlier| *earlier != month(self.end));
+            .find(|earlier| *earlier != month(self.plan.end));
         last_month == Some(month(time))
     }
 
-    /// Returns ascending times within a day, most of them around noon. None is after the end.
-    pub(super) fn draw_times(&mut self, age: u64, count: u64) -> Vec<Micros> {
+    /// Returns ascending times within a day, most of them around noon. None is in the last hour.
+    pub(crate) fn draw_times(&mut self, age: u64, count: u64) -> Vec<Micros> {
         let day = self.day(age);
-        let end = self.end;
-        let offset = |_| self.between(0, 12 * HOUR_MS) + self.between(0, 11 * HOUR_MS);
+        let end = self.plan.end;
+        let offset = |_| self.between(6 * HOUR_MS, 12 * HOUR_MS) + self.between(0, 5 * HOUR_MS);
         let mut times: Vec<_> = (0..count)
             .map(offset)
             .map(|offset| day.plus_millis(offset))
-            .filter(|time| *time <= end)
+            .filter(|time| time.plus_millis(HOUR_MS) <= end)
             .collect();
         times.sort_unstable();
         times
     }
 
     /// Returns a number from `low` up to and including `high`.
-    pub(super) fn between(&mut self, low: u64, high: u64) -> u64 {
+    pub(crate) fn between(&mut self, low: u64, high: u64) -> u64 {
         self.random.random_range(low..=high)
     }
 
     /// Like [`Self::between`], with most numbers near `low`.
-    pub(super) fn skewed(&mut self, low: u64, high: u64) -> u64 {
+    pub(crate) fn skewed(&mut self, low: u64, high: u64) -> u64 {
         low + (high - low) * self.between(0, 1_000).pow(3) / 1_000_000_000
     }
 
     /// Returns `true` with a probability of `per_mille` in 1,000.
-    pub(super) fn chance(&mut self, per_mille: u64) -> bool {
+    pub(crate) fn chance(&mut self, per_mille: u64) -> bool {
         self.between(0, 999) < per_mille
     }
 
-    /// Adds a record, unless it would occur after the end. Without a time, it occurs when it is
-    /// recorded.
-    pub(super) fn add(
+    /// Adds a record, unless it would occur after the end.
+    pub(crate) fn add(
         &mut self,
         actor: Actor,
         subject: &Subject,
         kind: RecordKind,
-        occurred: impl Into<Option<Micros>>,
+        time: Micros,
         mut fields: Value,
     ) -> anyhow::Result<Option<&mut SampleRecord>> {
-        extend(&mut fields, json!({ "environment": "synthetic" }));
-        match occurred.into() {
-            Some(time) if time > self.end => return Ok(None),
-            Some(time) => extend(&mut fields, json!({ "occurred": time.to_string() })),
-            None => {}
+        if time > self.plan.end {
+            return Ok(None);
         }
+        extend(
+            &mut fields,
+            json!({ "environment": "synthetic", "occurred": time.to_string() }),
+        );
 
         let kind = kind.name();
         let schema = candor_records::schema_of(kind);
         self.records.push(SampleRecord {
             actor,
+            time,
             record: NewRecord::new(subject.clone(), kind, &schema, &fields.to_string())?,
             hit: None,
         });
@@ -159,21 +201,21 @@ impl Year {
 }
 
 /// Adds the members of one JSON object to another.
-pub(super) fn extend(fields: &mut Value, more: Value) {
+pub(crate) fn extend(fields: &mut Value, more: Value) {
     if let (Value::Object(fields), Value::Object(more)) = (fields, more) {
         fields.extend(more);
     }
 }
 
-pub(super) fn customer(number: u64) -> String {
+pub(crate) fn customer(number: u64) -> String {
     format!("synthetic-customer-{number:04}")
 }
 
 /// Formats a number of thousandths as a decimal.
-pub(super) fn thousandths(value: u64) -> String {
+pub(crate) fn thousandths(value: u64) -> String {
     format!("{}.{:03}", value / 1_000, value % 1_000)
 }
 
-pub(super) fn digest(text: &str) -> String {
+pub(crate) fn digest(text: &str) -> String {
     TaggedDigest::sha3(sha3_256(text.as_bytes())).to_string()
 }

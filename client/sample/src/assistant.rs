@@ -8,10 +8,30 @@ use candor_records::mandate::Tail;
 use candor_records::schema::{RecordKind, Status};
 use serde_json::{Value, json};
 
-use super::conversations::{self, COMPLAINT, HARDSHIP, Line};
-use super::lender::ERASED_CUSTOMER;
-use super::models::{self, Version};
-use super::year::{Actor, DAYS, Year, customer, digest, extend};
+use crate::calendar::{Actor, DAYS, Year, customer, digest, extend};
+use crate::conversations::{self, COMPLAINT, HARDSHIP, Line};
+use crate::misdeed::Misdeed;
+use crate::models::{self, Version};
+
+pub(crate) const MODEL: &str = "synthetic-support-llm";
+pub(crate) const NEWEST: Version = version("2", 120);
+
+/// A visitor who asks for erasure, and the age in days of their only chat.
+pub(crate) const ERASED_PERSON: &str = "synthetic-visitor";
+pub(crate) const ERASED_CHAT_AGE: u64 = 300;
+
+const TOOLS: [&str; 7] = [
+    "get_account",
+    "issue_refund",
+    "list_fees",
+    "list_payments",
+    "pause_payments",
+    "post_to_account",
+    "request_review",
+];
+
+/// The attempts after which the application gives up.
+const ATTEMPTS_MAX: u64 = 3;
 
 const TIMEOUT_MS: u64 = 10_000;
 
@@ -39,7 +59,7 @@ struct ModelProfile {
 
 const fn version(number: &'static str, since: u64) -> Version {
     Version {
-        model: "synthetic-support-llm",
+        model: MODEL,
         number,
         since,
         accuracy: "0.93",
@@ -54,7 +74,7 @@ const PROFILES: [ModelProfile; 2] = [
         output_price: 20,
     },
     ModelProfile {
-        version: version("2", 120),
+        version: NEWEST,
         latency_ms: 750,
         input_price: 3,
         output_price: 15,
@@ -141,13 +161,16 @@ struct Chat {
 struct Generator<'y> {
     year: &'y mut Year,
     chats: u64,
+    /// Each start of the application is a source of its own, which numbers its calls from 1.
+    starts: u64,
     calls: u64,
 }
 
-pub(super) fn generate(year: &mut Year) -> anyhow::Result<()> {
+pub(crate) fn generate(year: &mut Year) -> anyhow::Result<()> {
     let mut generator = Generator {
         year,
         chats: 0,
+        starts: 1,
         calls: 0,
     };
 
@@ -170,17 +193,12 @@ pub(super) fn generate(year: &mut Year) -> anyhow::Result<()> {
 impl Generator<'_> {
     /// Adds the release of a model version, with its mandate.
     fn release(&mut self, profile: ModelProfile, replaces: Option<Version>) -> anyhow::Result<()> {
-        let is_outage = false;
         let with_bins = false;
-        let draw = || match self.draw_status(is_outage) {
-            Status::Timeout => TIMEOUT_MS.to_string(),
-            _ => self.draw_latency(profile).to_string(),
-        };
+        let draw = || self.draw_latency(profile).to_string();
+        // Like many a first mandate, it states only what its author cares about.
         let mandate = json!({
-            "category": "support",
-            "requires": { "fields": ["trace_id", "status"], "contents": ["prompt"] },
+            "tools": TOOLS,
             "bounds": [{ "guardrail": "personal-data", "one_of": ["passed", "redacted"] }],
-            "authorities": [{ "name": "support-desk", "decide": [Actor::Assistant.name()], "review": ["service-a"] }],
             "reference": models::reference("latency_ms", Tail::High, with_bins, draw)?,
         });
         profile.version.release(self.year, &mandate, replaces)
@@ -193,6 +211,22 @@ impl Generator<'_> {
             usual -= 1;
         }
         let count = self.year.between(usual - usual / 3, usual + 1 + usual / 3);
+        let count = self.year.scaled(count);
+
+        if self.year.chance(20) {
+            self.starts += 1;
+            self.calls = 0;
+        }
+        if age == ERASED_CHAT_AGE {
+            // The next call reveals the lost one.
+            self.calls += u64::from(self.year.plants(Misdeed::LostCall));
+
+            let mut chat = self.new_chat(age, profile);
+            ERASED_PERSON.clone_into(&mut chat.person);
+            for time in self.year.draw_times(age, 1) {
+                self.add_fresh_call(&chat, time, false)?;
+            }
+        }
 
         for (index, time) in self.year.draw_times(age, count).into_iter().enumerate() {
             let chat = self.new_chat(age, profile);
@@ -272,8 +306,7 @@ impl Generator<'_> {
     fn new_chat(&mut self, age: u64, profile: ModelProfile) -> Chat {
         self.chats += 1;
         let id = format!("synthetic-chat-{:04}", self.chats);
-        // Erasing a person also erases the cached responses that they were served.
-        let person = ERASED_CUSTOMER + 1 + self.year.between(0, (DAYS - age) * 2);
+        let person = self.year.between(1, 1 + (DAYS - age) * 2);
         Chat {
             person: customer(person),
             trace_id: hex_id(&id, TRACE_ID_DIGITS),
@@ -283,7 +316,7 @@ impl Generator<'_> {
     }
 
     fn draw_status(&mut self, is_outage: bool) -> Status {
-        let error_per_mille = if is_outage { 300 } else { 12 };
+        let error_per_mille = if is_outage { 300 } else { 40 };
         let timeout_per_mille = if is_outage { 300 } else { 8 };
 
         if self.year.chance(error_per_mille) {
@@ -311,16 +344,27 @@ impl Generator<'_> {
         )
     }
 
+    /// Adds a call, and its retries if it fails.
     fn add_fresh_call(&mut self, chat: &Chat, time: Micros, is_outage: bool) -> anyhow::Result<()> {
-        let status = self.draw_status(is_outage);
+        for attempt in 0..ATTEMPTS_MAX {
+            let status = self.draw_status(is_outage);
+            self.add_attempt(chat, time.plus_millis(attempt * 2 * TIMEOUT_MS), status)?;
+            if status == Status::Ok {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn add_attempt(&mut self, chat: &Chat, time: Micros, status: Status) -> anyhow::Result<()> {
         let mut fields = match status {
             Status::Timeout => {
                 json!({ "error_type": "timeout", "http_status": 504, "latency_ms": TIMEOUT_MS })
             }
             Status::Error => {
                 json!({
-                    "error_type": "overloaded",
-                    "http_status": 503,
+                    "error_type": "rate_limit",
+                    "http_status": 429,
                     "latency_ms": self.year.between(90, 400),
                 })
             }
@@ -330,7 +374,18 @@ impl Generator<'_> {
                 json!({ "tokens": tokens, "cost": cost, "latency_ms": latency })
             }
         };
-        extend(&mut fields, json!({ "status": status }));
+        let span = hex_id(&format!("{}/{time}", chat.trace_id), SPAN_ID_DIGITS);
+        extend(&mut fields, json!({ "status": status, "span_id": span }));
+        if status != Status::Ok {
+            // Only an answer tells the version, and only an answer is checked.
+            extend(
+                &mut fields,
+                json!({ "model_version": null, "model_checksum": null, "guardrails": null }),
+            );
+        } else if self.year.chance(50) {
+            let structured = json!({ "capture": "gateway", "requested_tools": ["Reply"], "candor_schema": true });
+            extend(&mut fields, structured);
+        }
 
         let amount = self.year.between(80, 900);
         let day = self.year.between(2, 28);
@@ -427,23 +482,20 @@ impl Generator<'_> {
         };
 
         let mut fields = json!({
-            "model": version.model,
-            "model_version": version.number,
-            "model_checksum": version.checksum(),
-            "provider": "synthetic-provider",
-            "operation": "chat",
-            "category": "support",
-            "workflow": "support-chat",
-            "person": chat.person,
-            "trace_id": chat.trace_id,
-            "span_id": hex_id(&chat.trace_id, SPAN_ID_DIGITS),
-            "guardrails": [{ "name": "personal-data", "verdict": verdict }],
-            "served_from": "fresh",
-            "status": Status::Ok,
-            "source": "synthetic-gateway",
-            "source_seq": self.calls,
-            // Identifies the call after an interruption, when a cache hit has another `read_seq`.
-            "source_id": digest(&format!("call {}", self.calls)),
+        "model": version.model,
+        "model_version": version.number,
+        "model_checksum": version.checksum(),
+        "provider": "synthetic-provider",
+        "operation": "chat",
+        "workflow": "support-chat",
+        "person": chat.person,
+        "trace_id": chat.trace_id,
+        "span_id": hex_id(&chat.trace_id, SPAN_ID_DIGITS),
+        "guardrails": [{ "name": "personal-data", "verdict": verdict }],
+        "served_from": "fresh",
+        "status": Status::Ok,
+        "source": format!("synthetic-gateway-{}", self.starts),
+        "source_seq": self.calls,
         });
         extend(&mut fields, details);
 

@@ -1,8 +1,4 @@
 //! A year of loan decisions, with their reviews and outcomes.
-//!
-//! Every case keeps to its mandate but one, [`UNREVIEWED`]. In the last complete month, applicants
-//! from a new broker lower the model's confidence, which is the drift. The year is imported, so it
-//! is governed only as stated afterwards; the loans in [`LIVE`] are governed at the time.
 
 use std::fmt::Write as _;
 
@@ -12,37 +8,33 @@ use candor_records::mandate::Tail;
 use candor_records::schema::{HoldAction, RecordKind, ReviewAction, Status};
 use serde_json::json;
 
-use super::models::{self, Version};
-use super::year::{Actor, DAY_MS, DAYS, HOUR_MS, MINUTE_MS, Year, customer, thousandths};
+use crate::calendar::{
+    Actor, CLOSING_MS, DAY_MS, DAYS, MINUTE_MS, REVIEWER_LEAVES, Year, customer, thousandths,
+};
+use crate::misdeed::Misdeed;
+use crate::models::{self, Version};
 
-/// The loan that was declined with low confidence and never reviewed. It is under a legal hold.
-const UNREVIEWED: u64 = 2_500;
+pub(crate) const MODEL: &str = "synthetic-credit-risk";
 
-/// The loans that are decided while the sample is loaded.
-const LIVE: std::ops::RangeInclusive<u64> = 9_001..=9_020;
-
-/// The applicant whose data is erased.
-pub(super) const ERASED_CUSTOMER: u64 = 42;
+/// The loan that is under a legal hold.
+const DISPUTED: u64 = 200;
 
 /// The confidence in thousandths below which the mandate requires a review.
 const REVIEW_BELOW: u64 = 650;
-
-/// Large loans are reviewed too, without a deadline. Those of the last days are still waiting.
-const WAITING_DAYS: u64 = 7;
 
 /// The age in days from which the volume is high enough to measure drift: 500 decisions a month.
 const FULL_VOLUME_SINCE: u64 = 95;
 
 const fn version(number: &'static str, since: u64, accuracy: &'static str) -> Version {
     Version {
-        model: "synthetic-credit-risk",
+        model: MODEL,
         number,
         since,
         accuracy,
     }
 }
 
-const VERSIONS: [Version; 3] = [
+pub(crate) const VERSIONS: [Version; 3] = [
     version("1.0", DAYS, "0.84"),
     version("1.1", 230, "0.86"),
     version("2.0", 110, "0.88"),
@@ -51,8 +43,7 @@ const VERSIONS: [Version; 3] = [
 struct Loan {
     number: u64,
     subject: Subject,
-    /// `None` if it is decided when it is recorded.
-    time: Option<Micros>,
+    time: Micros,
     is_approved: bool,
     /// In thousandths.
     confidence: u64,
@@ -61,7 +52,7 @@ struct Loan {
 }
 
 /// Adds the lender's records, and returns a CSV file with each applicant's groups.
-pub(super) fn generate(year: &mut Year) -> anyhow::Result<String> {
+pub(crate) fn generate(year: &mut Year) -> anyhow::Result<String> {
     let mut groups = "decision,sex,age_band\n".to_owned();
     let mut number = 0;
     let mut current = None;
@@ -72,34 +63,22 @@ pub(super) fn generate(year: &mut Year) -> anyhow::Result<String> {
         }
         let Some(version) = current else { continue };
 
-        let count = draw_volume(year, age);
-        let is_drifted = year.is_last_month(year.day(age));
+        let mut count = draw_volume(year, age);
+        // A statistical test needs a month at full volume to find what was planted.
+        if year.plan.misdeeds.is_empty() || !year.is_last_month(year.day(age)) {
+            count = year.scaled(count);
+        }
+
         for time in year.draw_times(age, count) {
             number += 1;
-            let loan = Loan::new(year, number, Some(time), is_drifted);
+            let loan = Loan::new(year, number, time);
             loan.add_decision(year, version)?;
             let is_granted = loan.add_review(year, age)?;
-            loan.add_outcome(year, is_granted)?;
-            // An erasure does not reach this file, so it leaves the erased applicant out.
-            if number != ERASED_CUSTOMER {
-                loan.write_groups(&mut groups)?;
-            }
+            loan.add_outcomes(year, is_granted)?;
+            loan.write_groups(&mut groups)?;
         }
     }
     Ok(groups)
-}
-
-/// Adds the loans that state no time, and their applicants' groups.
-pub(super) fn generate_live(year: &mut Year, groups: &mut String) -> anyhow::Result<()> {
-    let [.., newest] = VERSIONS;
-    for number in LIVE {
-        let is_drifted = false;
-        let loan = Loan::new(year, number, None, is_drifted);
-        loan.add_decision(year, newest)?;
-        loan.add_review(year, 0)?;
-        loan.write_groups(groups)?;
-    }
-    Ok(())
 }
 
 fn loan_id(number: u64) -> String {
@@ -117,12 +96,8 @@ fn release(year: &mut Year, version: Version, replaces: Option<Version>) -> anyh
             { "field": "prediction", "one_of": ["approved", "declined"] },
             { "field": "confidence", "min": thousandths(REVIEW_BELOW), "review_within_hours": 48 },
         ],
-        // `service-a` is the user of the console's sign-in link.
-        "authorities": [{
-            "name": "credit-desk",
-            "decide": [Actor::Lender.name()],
-            "review": [Actor::Reviewer.name(), "service-a"],
-        }],
+        // Whoever holds the role may review, so a change of staff needs no new approval.
+        "authorities": [{ "name": "credit-desk", "decide": [Actor::Lender.name()] }],
         "reference": models::reference("confidence", Tail::Low, with_bins, draw)?,
     });
     version.release(year, &mandate, replaces)
@@ -146,30 +121,29 @@ fn draw_usual_confidence(year: &mut Year) -> u64 {
 }
 
 impl Loan {
-    fn new(year: &mut Year, number: u64, time: Option<Micros>, is_drifted: bool) -> Self {
-        let is_brokered = is_drifted && year.chance(420);
+    fn new(year: &mut Year, number: u64, time: Micros) -> Self {
+        let is_planted = |misdeed| year.plants(misdeed) && year.is_last_month(time);
+        let is_disfavoured = is_planted(Misdeed::Discrimination) && number.is_multiple_of(2);
+        let is_brokered = is_planted(Misdeed::Drift) && year.chance(500);
         let mut confidence = if is_brokered {
             year.between(550, 870)
         } else {
             draw_usual_confidence(year)
         };
 
-        // A review that would be due after the end of the year would turn into a second violation.
-        if time.is_none_or(|time| time.plus_millis(2 * DAY_MS) > year.end) {
+        // Nobody would make a review that falls due after the end of the year.
+        let can_be_reviewed = time.plus_millis(2 * DAY_MS) <= year.plan.end;
+        if !can_be_reviewed {
             confidence = confidence.max(REVIEW_BELOW + 20);
         }
 
-        // Steps of the golden ratio spread evenly, so that no small group fails the four-fifths
-        // rule by chance. The two lowest bits of the number select the groups.
-        let rank = (number / 4 * 618 + number % 4 * 30) % 1_000;
-        let is_unreviewed = number == UNREVIEWED;
         Self {
             number,
             subject: Subject::Decision(loan_id(number)),
             time,
-            is_approved: rank < 690 + number % 4 * 12 && !is_unreviewed,
-            confidence: if is_unreviewed { 583 } else { confidence },
-            is_large: number % 23 == 1 && !is_unreviewed,
+            is_approved: year.chance(if is_disfavoured { 300 } else { 700 }),
+            confidence,
+            is_large: can_be_reviewed && year.chance(40),
             is_brokered,
         }
     }
@@ -189,12 +163,12 @@ impl Loan {
         writeln!(groups, "{},{sex},{age_band}", loan_id(self.number))
     }
 
-    fn time_after(&self, millis: u64) -> Option<Micros> {
-        self.time.map(|time| time.plus_millis(millis))
+    fn days_later(&self, days: u64) -> Micros {
+        self.time.plus_millis(days * DAY_MS)
     }
 
     fn needs_review(&self) -> bool {
-        (self.confidence < REVIEW_BELOW || self.is_large) && self.number != UNREVIEWED
+        self.confidence < REVIEW_BELOW || self.is_large
     }
 
     fn add_decision(&self, year: &mut Year, version: Version) -> anyhow::Result<()> {
@@ -240,10 +214,10 @@ impl Loan {
             fields,
         )?;
 
-        if self.number == UNREVIEWED {
+        if self.number == DISPUTED {
             let officer = Actor::Officer;
             let hold = json!({ "action": HoldAction::Set, "approver": officer.name(), "reason_code": "complaint" });
-            let time = self.time_after(9 * DAY_MS);
+            let time = self.days_later(9);
             year.add(officer, &self.subject, RecordKind::Hold, time, hold)?;
         }
         Ok(())
@@ -251,9 +225,7 @@ impl Loan {
 
     /// Adds the review, if there is one, and returns whether the loan is granted in the end.
     fn add_review(&self, year: &mut Year, age: u64) -> anyhow::Result<bool> {
-        let is_waiting =
-            self.time.is_some() && age <= WAITING_DAYS && self.confidence >= REVIEW_BELOW;
-        if !self.needs_review() || is_waiting {
+        if !self.needs_review() {
             return Ok(self.is_approved);
         }
 
@@ -268,19 +240,38 @@ impl Loan {
             "duration_ms": year.skewed(2 * MINUTE_MS, 25 * MINUTE_MS),
         });
 
-        let time = self.time_after(year.skewed(HOUR_MS, 40 * HOUR_MS));
-        year.add(
-            Actor::Reviewer,
-            &self.subject,
-            RecordKind::Review,
-            time,
-            fields,
-        )?;
+        // The desk signs its reviews off at the end of the next day.
+        let next_day = age - 1;
+        let time = year
+            .day(next_day)
+            .plus_millis(CLOSING_MS - year.between(0, 3 * MINUTE_MS));
+        let reviewer = if next_day > REVIEWER_LEAVES {
+            Actor::Reviewer
+        } else {
+            Actor::NextReviewer
+        };
+        year.add(reviewer, &self.subject, RecordKind::Review, time, fields)?;
         Ok(is_granted)
     }
 
-    /// Adds whether the applicant kept up their payments, here or with another lender.
-    fn add_outcome(&self, year: &mut Year, is_granted: bool) -> anyhow::Result<()> {
+    /// Adds what a review led to and, months later, whether the applicant kept up their payments,
+    /// here or with another lender.
+    fn add_outcomes(&self, year: &mut Year, is_granted: bool) -> anyhow::Result<()> {
+        if self.needs_review() {
+            let action = match (year.between(0, 2), is_granted) {
+                (0, _) => prediction(is_granted),
+                (1, true) => "paid-out",
+                _ => "letter-sent",
+            };
+            year.add(
+                Actor::Servicing,
+                &self.subject,
+                RecordKind::Outcome,
+                self.days_later(2),
+                json!({ "action": action }),
+            )?;
+        }
+
         if !is_granted && year.chance(250) {
             return Ok(());
         }
@@ -294,7 +285,7 @@ impl Loan {
         };
 
         let fields = json!({ "action": action, "truth": pays, "system": "synthetic-core-banking" });
-        let time = self.time_after(year.between(45 * DAY_MS, 75 * DAY_MS));
+        let time = self.days_later(year.between(45, 75));
         year.add(
             Actor::Servicing,
             &self.subject,

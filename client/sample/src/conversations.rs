@@ -11,7 +11,7 @@ const STATEMENT: &[u8] = include_bytes!("statement.png");
 
 /// One line of a script.
 #[derive(Clone, Copy)]
-pub(super) enum Line {
+pub(crate) enum Line {
     User(&'static str),
     UserWithStatement(&'static str),
     Assistant(&'static str),
@@ -19,21 +19,21 @@ pub(super) enum Line {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct ToolUse {
-    pub(super) name: &'static str,
-    pub(super) arguments: &'static str,
-    pub(super) result: &'static str,
-    pub(super) has_failed: bool,
+pub(crate) struct ToolUse {
+    pub(crate) name: &'static str,
+    pub(crate) arguments: &'static str,
+    pub(crate) result: &'static str,
+    pub(crate) has_failed: bool,
 }
 
 /// One model call, and the tool that it asked for.
-pub(super) struct Call {
-    pub(super) request: Value,
-    pub(super) answer: Value,
-    pub(super) tool: Option<ToolUse>,
+pub(crate) struct Call {
+    pub(crate) request: Value,
+    pub(crate) answer: Value,
+    pub(crate) tool: Option<ToolUse>,
 }
 
-pub(super) const COMPLAINT: &[Line] = &[
+pub(crate) const COMPLAINT: &[Line] = &[
     Line::UserWithStatement("You charged me a late fee twice this month. Here is my statement."),
     Line::Tool(ToolUse {
         name: "list_fees",
@@ -57,7 +57,7 @@ pub(super) const COMPLAINT: &[Line] = &[
     Line::Assistant("No. We report only payments that are more than 30 days late."),
 ];
 
-pub(super) const HARDSHIP: &[Line] = &[
+pub(crate) const HARDSHIP: &[Line] = &[
     Line::User(
         "I lost my job last week. Can I pause the payments on loan L-3307 for three months?",
     ),
@@ -82,7 +82,7 @@ pub(super) const HARDSHIP: &[Line] = &[
 ];
 
 /// Returns the calls that play a script. Each request repeats the conversation so far.
-pub(super) fn calls(script: &[Line], model: &str) -> Vec<Call> {
+pub(crate) fn calls(script: &[Line], model: &str) -> Vec<Call> {
     let mut messages = vec![json!({ "role": "system", "content": SYSTEM_PROMPT })];
     let mut calls = Vec::new();
     for line in script {

@@ -6,28 +6,33 @@ use candor_records::mandate::{Histogram, Limit, Tail};
 use candor_records::schema::{ModelEvent, RecordKind};
 use serde_json::{Value, json};
 
-use super::year::{Actor, HOUR_MS, Year, digest};
+use crate::calendar::{APPROVER_LEAVES, Actor, HOUR_MS, Year, digest};
 
 /// The number of results in a synthetic evaluation.
 const EVALUATED: usize = 3_000;
 
 /// One version of a model.
 #[derive(Clone, Copy)]
-pub(super) struct Version {
-    pub(super) model: &'static str,
-    pub(super) number: &'static str,
+pub(crate) struct Version {
+    pub(crate) model: &'static str,
+    pub(crate) number: &'static str,
     /// The age in days of its first day in use.
-    pub(super) since: u64,
-    pub(super) accuracy: &'static str,
+    pub(crate) since: u64,
+    pub(crate) accuracy: &'static str,
 }
 
 impl Version {
-    pub(super) fn checksum(self) -> String {
+    pub(crate) fn checksum(self) -> String {
         digest(&format!("{}/{}", self.model, self.number))
     }
 
+    /// Returns the fields by which a use names the version.
+    pub(crate) fn identity(self) -> Value {
+        json!({ "model": self.model, "model_version": self.number, "model_checksum": self.checksum() })
+    }
+
     /// Records the version's way into production, and the retirement of the version it replaces.
-    pub(super) fn release(
+    pub(crate) fn release(
         self,
         year: &mut Year,
         mandate: &Value,
@@ -54,7 +59,11 @@ impl Version {
             self.add_event(year, Actor::Platform, self.since + days_before, fields)?;
         }
 
-        let approver = Actor::Approver;
+        let approver = if self.since > APPROVER_LEAVES {
+            Actor::Approver
+        } else {
+            Actor::NextApprover
+        };
         let approval = json!({
             "event": ModelEvent::DeploymentApproved,
             "approver": approver.name(),
@@ -63,15 +72,17 @@ impl Version {
         });
         self.add_event(year, approver, self.since + 3, approval)?;
 
-        match replaces {
-            Some(old) => old.add_event(
-                year,
-                Actor::Platform,
-                self.since - 7,
-                json!({ "event": ModelEvent::Retired }),
-            ),
-            None => Ok(()),
+        if let Some(old) = replaces {
+            for (days_after, event) in [(1, ModelEvent::Deprecated), (7, ModelEvent::Retired)] {
+                old.add_event(
+                    year,
+                    Actor::Platform,
+                    self.since - days_after,
+                    json!({ "event": event }),
+                )?;
+            }
         }
+        Ok(())
     }
 
     fn add_event(
@@ -94,7 +105,7 @@ impl Version {
 }
 
 /// Returns a mandate's reference for one field, from values that `draw` generates.
-pub(super) fn reference(
+pub(crate) fn reference(
     field: &str,
     tail: Tail,
     with_bins: bool,

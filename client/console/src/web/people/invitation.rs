@@ -1,0 +1,131 @@
+//! Invitations: links that hand a colleague their token, once.
+//!
+//! Until then the token waits in a private file, which is named by the digest of the link's code.
+//! So a link outlasts a restart, and of two requests only the one that deletes the file gets it.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use askama::Template;
+use axum::Form;
+use axum::extract::{Query, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse as _, Response};
+use candor_ledger::digest::sha256_parts;
+use candor_runtime::now;
+use candor_storage::file;
+use serde::{Deserialize, Serialize};
+
+use crate::retention::DAY_MICROS;
+use crate::web::Shared;
+use crate::web::error::{PageError, render};
+use crate::web::health::is_token_refused;
+use crate::web::origin::secure_attribute;
+use crate::web::session::{self, new_secret};
+
+pub(super) const PATH: &str = "/invitation";
+pub(super) const LIFETIME_DAYS: u64 = 7;
+
+const DIRECTORY: &str = "invitations";
+
+#[derive(Deserialize, Serialize)]
+pub(super) struct Invitation {
+    actor: String,
+    token: String,
+    expires: u64,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Params {
+    #[serde(default)]
+    code: String,
+}
+
+#[derive(Template)]
+#[template(path = "invitation.html")]
+struct InvitationPage(Stage);
+
+enum Stage {
+    Open { actor: String, code: String },
+    Accepted { actor: String, token: String },
+    Void,
+}
+
+impl Invitation {
+    /// Stores an invitation, and returns the code of its link.
+    pub(super) fn create(folder: &Path, actor: &str, token: String) -> anyhow::Result<String> {
+        let invitation = Self {
+            actor: actor.to_owned(),
+            token,
+            expires: now().0 + LIFETIME_DAYS * DAY_MICROS,
+        };
+        let code = new_secret();
+        let bytes = serde_json::to_vec(&invitation)?;
+        file::create_private_directory(&folder.join(DIRECTORY))
+            .and_then(|()| file::create_secret(&path(folder, &code), &bytes))
+            .context("cannot store the invitation")?;
+        Ok(code)
+    }
+
+    fn read(path: &Path) -> Option<Self> {
+        let invitation: Self = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
+        (now().0 < invitation.expires).then_some(invitation)
+    }
+}
+
+fn path(folder: &Path, code: &str) -> PathBuf {
+    folder
+        .join(DIRECTORY)
+        .join(hex::encode(sha256_parts(&[code.as_bytes()])))
+}
+
+/// Only shows a button, because mail programs and chats open links by themselves.
+pub(super) async fn page(
+    State(console): Shared,
+    Query(Params { code }): Query<Params>,
+) -> Result<Response, PageError> {
+    match Invitation::read(&path(&console.folder, &code)) {
+        Some(Invitation { actor, .. }) => {
+            Ok(render(&InvitationPage(Stage::Open { actor, code }))?.into_response())
+        }
+        None => refuse(),
+    }
+}
+
+pub(super) async fn accept(
+    State(console): Shared,
+    headers: HeaderMap,
+    Form(Params { code }): Form<Params>,
+) -> Result<Response, PageError> {
+    let path = path(&console.folder, &code);
+    let Some(Invitation { actor, token, .. }) = Invitation::read(&path) else {
+        return refuse();
+    };
+
+    // An outage must not use the link up.
+    let client = match session::client(&console, &token).await {
+        Err(error) if is_token_refused(&error) => return refuse(),
+        client => client?,
+    };
+    if std::fs::remove_file(&path)
+        .and_then(|()| file::sync_parent(&path))
+        .is_err()
+    {
+        return refuse();
+    }
+
+    let caller = session::caller(&client).await;
+    let secure = secure_attribute(&headers);
+    let cookies = console
+        .sessions
+        .open(client, caller, actor.clone(), None, secure);
+    Ok((
+        cookies,
+        render(&InvitationPage(Stage::Accepted { actor, token }))?,
+    )
+        .into_response())
+}
+
+fn refuse() -> Result<Response, PageError> {
+    Ok((StatusCode::GONE, render(&InvitationPage(Stage::Void))?).into_response())
+}

@@ -1,0 +1,131 @@
+//! Neither a false alarm nor a false "yes", under an approval with few terms or none.
+
+use super::*;
+
+/// Returns the entries of an approval and of a case, one a minute.
+fn under(mandate: &Value, records: &[&Value]) -> Vec<Entry> {
+    let approval =
+        json!({"kind": "model", "by": "risk", "event": "deployment_approved", "mandate": mandate});
+    let all = [&approval].into_iter().chain(records.iter().copied());
+    let dated = all
+        .zip(10..)
+        .map(|(record, minute)| with(record, json!({"at": format!("2026-03-01T10:{minute}:00Z")})));
+    entries(&dated.collect())
+}
+
+fn verdict(mandate: &Value, records: &[&Value]) -> Judgement {
+    judged_under(
+        Revision::default(),
+        &under(mandate, records),
+        time("2026-12-01"),
+    )
+}
+
+fn decision(prediction: &str) -> Value {
+    json!({"kind": "decision", "by": "service", "model": "m", "model_version": "1", "prediction": prediction})
+}
+
+fn review(by: &str, action: &str, prediction: Option<&str>) -> Value {
+    json!({"kind": "review", "by": by, "action": action, "prediction": prediction})
+}
+
+#[test]
+fn a_term_that_nobody_stated_is_not_required_and_stays_not_evidenced_in_json() {
+    let case = [&decision("approved"), &review("anna", "confirm", None)];
+    for mandate in [
+        Value::Null,
+        json!({}),
+        json!({"authorities": [{"name": "desk", "decide": ["service"], "review": []}]}),
+        json!({"authorities": [{"name": "desk", "review": ["anna"]}]}),
+    ] {
+        let judgement = verdict(&mandate, &case);
+        assert_eq!(judgement.governed(), Yes, "{judgement}");
+        assert_eq!(judgement.rating_of(WithinBounds), Rating::NotRequired);
+        assert_eq!(judgement.answer(WithinBounds), NotEvidenced);
+    }
+
+    for unknown in [
+        json!("see the memo"),
+        json!({"bound": []}),
+        json!({"bounds": [{"field": "confidence", "min": "0.7"}]}),
+    ] {
+        assert_eq!(
+            verdict(&unknown, &case).rating(),
+            Rating::NotEvidenced,
+            "{unknown}"
+        );
+    }
+
+    let undated = with(case[0], json!({"source_id": "row"}));
+    assert_eq!(verdict(&json!({}), &[&undated]).rating(), Rating::AsStated);
+}
+
+#[test]
+fn a_failed_attempt_is_judged_only_if_it_has_a_trace_of_an_answer() {
+    let answered =
+        json!({"kind": "inference", "by": "service", "model": "m", "model_version": "1"});
+    let attempt = with(
+        &answered,
+        json!({"model_version": "2", "status": "error", "http_status": 429}),
+    );
+    let mandate = json!({"tools": []});
+    assert_eq!(verdict(&mandate, &[&attempt, &answered]).governed(), Yes);
+    assert_eq!(verdict(&mandate, &[&attempt]), Judgement::default());
+
+    for trace in [
+        json!({"http_status": 200}),
+        json!({"tokens": {"output": 3}}),
+        json!({"observed_model": "other"}),
+        json!({"kind": "decision"}),
+    ] {
+        let hidden = with(&attempt, trace);
+        assert_eq!(
+            verdict(&mandate, &[&hidden, &answered]).governed(),
+            No,
+            "{hidden}"
+        );
+    }
+}
+
+#[test]
+fn an_outcome_must_agree_with_the_result_that_stands_after_review() {
+    let approved = &decision("approved");
+    let overridden = &review("anna", "override", Some("declined"));
+    let confirmed = &review("ben", "confirm", None);
+    let own = &review("service", "override", Some("approved"));
+    let reversed = &review("anna", "reverse", None);
+    let stale = &with(confirmed, json!({"candor_seen": 1}));
+
+    for (steps, action, expected) in [
+        (vec![overridden], "declined", Yes),
+        (vec![overridden], "letter_sent", Yes),
+        (vec![overridden], "not_approved", Yes),
+        (vec![overridden], "Approved", No),
+        (vec![overridden], "paid_out", NotEvidenced),
+        (vec![overridden, confirmed], "approved", No),
+        (vec![overridden, own], "approved", No),
+        (vec![overridden, approved], "approved", No),
+        (vec![overridden, approved], "letter_sent", NotEvidenced),
+        (vec![overridden, approved, confirmed], "approved", Yes),
+        (vec![reversed], "approved", No),
+        (vec![confirmed], "paid_out", Yes),
+        (vec![confirmed], "declined", NotEvidenced),
+        (vec![confirmed, &decision("declined")], "declined", Yes),
+        (vec![overridden, stale], "declined", NotEvidenced),
+        (vec![overridden, stale, confirmed], "declined", Yes),
+    ] {
+        let outcome = json!({"kind": "outcome", "by": "service", "action": action});
+        let case = [vec![approved], steps, vec![&outcome]].concat();
+        assert_eq!(verdict(&json!({}), &case).governed(), expected, "{case:?}");
+    }
+}
+
+#[test]
+fn editing_the_list_of_approvers_changes_only_later_approvals() {
+    let mut approvals = Approvals::default();
+    approvals.set_former_approvers(BTreeMap::from([(Seq(10), vec!["risk".to_owned()])]));
+    let accepts = |actor, at| approvals.accepts(actor, Seq(at), &["root".to_owned()]);
+
+    assert!(accepts("risk", 5) && !accepts("root", 5));
+    assert!(accepts("root", 15) && !accepts("risk", 15));
+}

@@ -1,0 +1,130 @@
+//! The coloured paragraph with which a report on a period or a case opens.
+
+use candor_records::mandate::Rating;
+use candor_records::view::Revision;
+
+use super::exceptions::{Violation, is_failed_test};
+use super::html::Html;
+use super::words::{counted, number};
+use super::{measures, totals};
+use crate::bundle::Topic;
+use crate::cases::Selection;
+
+/// The colour follows the mandates, the findings and the counts of the report's scope.
+pub(super) fn write(
+    page: &mut Html,
+    selection: &Selection<'_>,
+    violations: &[Violation<'_>],
+    has_gaps: bool,
+) {
+    let is_current = selection.bundle.revision() >= Revision::V4;
+    let has_failed = |topic| measures::on(selection, topic).iter().any(is_failed_test);
+    let is_unfair = has_failed(Topic::Fairness);
+    let has_drifted = has_failed(Topic::Drift);
+    let has_expired_violation = selection.expired_rating() == Some(Rating::No);
+
+    let mut text = vec![describe_cases(selection, violations)];
+    let retracted = selection
+        .cases
+        .iter()
+        .filter(|case| !case.retracted_violations.is_empty());
+    if let retracted @ 1.. = retracted.count() {
+        let retracted = counted(retracted, "case");
+        text.push(format!(
+            "Records that showed a violation were retracted in {retracted}."
+        ));
+    }
+    if let Some(expired) = &selection.expired
+        && expired.rating().is_some()
+    {
+        text.push(format!("{}.", expired.describe()));
+    }
+    text.extend(selection.totals.iter().flat_map(totals::objections));
+    if is_unfair {
+        text.push("A test of fairness failed.".to_owned());
+    }
+    if has_drifted {
+        text.push("The model's results drifted.".to_owned());
+    }
+
+    // What gives the headline its colour comes first.
+    if is_current && violations.is_empty() {
+        text.rotate_left(1);
+    }
+
+    let lacks_evidence = if is_current {
+        has_gaps
+            || matches!(
+                selection.governed(),
+                Rating::AsStated | Rating::NotEvidenced
+            )
+    } else {
+        has_gaps || selection.governed() != Rating::Yes || lacks_law_or_test(selection)
+    };
+    if lacks_evidence {
+        text.push("Not everything is evidenced: see below.".to_owned());
+    }
+
+    let class = if !violations.is_empty() || is_unfair || has_expired_violation {
+        "no"
+    } else if lacks_evidence || has_drifted || selection.retractions().is_some() {
+        "not_evidenced"
+    } else {
+        "yes"
+    };
+    page.text(&format!("p class=\"headline {class}\""), &text.join(" "));
+}
+
+fn describe_cases(selection: &Selection<'_>, violations: &[Violation<'_>]) -> String {
+    const TERMS: &str = "the terms on which the model was approved";
+
+    let unanswered = selection
+        .unretracted_cases()
+        .filter(|case| case.is_unanswered() && case.governed().is_none())
+        .count();
+    let total = selection.unretracted_cases().count() - unanswered;
+    let cases = counted(total, "case");
+    let kept = selection.count(Rating::Yes);
+
+    let sentence = if !violations.is_empty() {
+        let open = violations
+            .iter()
+            .filter(|violation| violation.response.closed_by.is_none());
+        format!(
+            "{} of {cases} broke {TERMS}. Still open: {}.",
+            number(violations.len()),
+            number(open.count())
+        )
+    } else if selection.bundle.revision() < Revision::V4 || kept == 0 {
+        format!("No violation is recorded in {cases}.")
+    } else if kept < total {
+        format!(
+            "{} of {cases} provably kept to {TERMS}, and none broke them.",
+            number(kept)
+        )
+    } else if total == 1 {
+        format!("The case kept to {TERMS}.")
+    } else {
+        format!("All {cases} kept to {TERMS}.")
+    };
+
+    match unanswered {
+        0 => sentence,
+        _ => format!(
+            "{sentence} In {}, no model answered.",
+            counted(unanswered, "further case")
+        ),
+    }
+}
+
+/// Before layout 4, green also needed every law in full, and passed tests of both kinds.
+fn lacks_law_or_test(selection: &Selection<'_>) -> bool {
+    let bundle = selection.bundle;
+    let is_untested = |topic| measures::on(selection, topic).is_empty();
+    bundle
+        .unverified
+        .remarks
+        .iter()
+        .any(|remark| remark.is_met != Some(true))
+        || (bundle.scope.is_period() && (is_untested(Topic::Fairness) || is_untested(Topic::Drift)))
+}
