@@ -301,7 +301,7 @@ class Tasks(BrowserTest):
         page = self.open(page.url.removeprefix(self.url))
         self.assertIn("Keep watching", text(page))
         press(page, "Save the analysis")
-        self.assertIn("Saved, and recorded in entry", text(page))
+        self.assertIn("Saved. The analysis now runs by itself.", text(page))
 
     @task("Make a report")
     def test_a_report_has_the_contents_of_its_case(self) -> None:
@@ -309,7 +309,7 @@ class Tasks(BrowserTest):
         page.get_by_label("Case (decision ID)").fill("ada-1")
         page.get_by_label("Contents such as prompts").check()
         with page.expect_download() as download:
-            page.get_by_role("button", name="Generate report").click()
+            page.get_by_role("button", name="Only download it").click()
         self.assertIn("Too little income.", download.value.path().read_text())
 
     @task("Answer an access request")
