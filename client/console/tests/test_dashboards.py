@@ -174,7 +174,7 @@ class Dashboards(BrowserTest):
         page.get_by_label("First day").fill("2019-03-04")
         page.get_by_label("Last day").fill("2019-03-04")
         page.get_by_role("button", name="Apply range").click()
-        page.get_by_text("All time, whatever range is selected").wait_for()
+        page.get_by_text("Outside this time range, ").wait_for()
         self.assertEqual(page.locator(".verdicts a[href='/findings?answer=no']").count(), 1)
         for name in ("Explore", "Findings"):
             page.get_by_role("navigation").get_by_role("link", name=name).click()

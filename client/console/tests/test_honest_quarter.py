@@ -105,6 +105,7 @@ class HonestQuarter(OneMachine):
         page.get_by_label("EU AI Act").check()
         page.get_by_label("GDPR").check()
         press(page, "Generate and check the report")
+        self.assertIn("kept to the terms", text(page.locator(".notice.ok")))
         report = self.download(page, "Download the report", "report.html")
         policy = self.download(page, "Download the trust policy", "policy")
         run(CANDOR, "verify", str(report), "--trust", str(policy))

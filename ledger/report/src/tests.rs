@@ -46,7 +46,7 @@ const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("schemas/json/inference-1.json", "75d95b2ee166"),
     ("records/src/case.rs", "31a9b0591e13"),
     ("records/src/lifecycle.rs", "429e7d49a9a2"),
-    ("records/src/mandate", "20e70b534c43"),
+    ("records/src/mandate", "268b7ad5a4da"),
     ("records/src/retraction.rs", "6b611f4fd2fe"),
     ("records/src/review.rs", "10ba7d721527"),
     ("records/src/schema/types.rs", "4fd523833fab"),
@@ -57,7 +57,7 @@ const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("report/src/cases.rs", "1ad6f2ff0342"),
     ("report/src/contents/case.rs", "810987aeb0b7"),
     ("report/src/judge.rs", "770136b09b6d"),
-    ("report/src/page", "e9e6b02a8468"),
+    ("report/src/page", "c224cb52bd57"),
 ];
 
 fn path(relative: &str) -> PathBuf {

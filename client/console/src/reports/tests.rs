@@ -118,7 +118,7 @@ fn a_law_table_counts_nothing_foreign_missing_or_stated_afterwards_as_evidence()
         });
         let records = json!([
             {"content": "why"},
-            {"kind": "inference", "status": "error"},
+            {"kind": "inference", "status": "error", "model_version": null},
             {"id": "b", "consequence": "significant", "occurred": null},
         ]);
         ledger.add_all(&imported, &records);
@@ -155,7 +155,7 @@ fn a_law_table_counts_nothing_foreign_missing_or_stated_afterwards_as_evidence()
 fn a_law_table_does_not_count_an_import_without_a_time_as_timely() {
     with_ledger(async |ledger| {
         let digest = format!("sha3-256:{}", "ab".repeat(32));
-        let call = json!({"kind": "inference", "model_version": "1", "status": "error"});
+        let call = json!({"kind": "inference", "model_version": "1", "status": "error", "http_status": 200});
         let event = json!({"kind": "model", "by": "risk", "event": "deployed"});
         let calls = json!([
             {"id": "direct", "model": "m"},

@@ -21,13 +21,13 @@ use tokio::sync::{Mutex, OnceCell, Semaphore};
 
 pub(crate) mod field;
 pub(crate) mod guard;
-mod imported;
 mod judged;
 mod marked;
 pub(crate) mod names;
 pub(crate) mod output;
 pub(crate) mod persons;
 mod planner;
+mod predicates;
 #[cfg(test)]
 mod reference;
 mod results;
@@ -128,7 +128,9 @@ impl Engine {
             .with_optimizer_rules(planner::rules());
         let context = SessionContext::new_with_state(state.build());
         context.register_udf(field::function());
-        context.register_udf(imported::function());
+        for function in predicates::functions() {
+            context.register_udf(function);
+        }
         context.register_udf(persons::function());
         for function in names::functions() {
             context.register_udf(function);

@@ -18,6 +18,8 @@ const VERIFIER_FILE: &str = "candor-verify.html";
 #[derive(Template)]
 #[template(path = "handover.html")]
 struct HandoverPage {
+    /// The class and the markup of the report's own headline.
+    headline: Option<(&'static str, String)>,
     is_proved: bool,
     outcome: &'static str,
     verdict: Vec<(&'static str, String)>,
@@ -31,12 +33,27 @@ pub(super) fn page(mut report: Report) -> PageResult {
     report.verdict.unstated = None;
     let outcome = report.verdict.outcome;
     render(&HandoverPage {
+        headline: headline(&report.html),
         is_proved: outcome == Outcome::Proved,
         outcome: outcome.as_str(),
         verdict: report.verdict.lines(candor_runtime::now(), "the report"),
         warnings: report.warnings,
         report: base64(report.html.as_bytes()),
     })
+}
+
+/// Copies the headline, because a report is proved even if it shows violations. The report's
+/// renderer has escaped all recorded text.
+fn headline(html: &str) -> Option<(&'static str, String)> {
+    let (_, rest) = html.split_once("<p class=\"headline ")?;
+    let (answer, rest) = rest.split_once("\">")?;
+    let (markup, _) = rest.split_once("</p>")?;
+    let class = match answer {
+        "yes" => "ok",
+        "no" => "bad",
+        _ => "warn",
+    };
+    Some((class, markup.to_owned()))
 }
 
 pub(super) async fn policy(user: User) -> Response {

@@ -15,6 +15,8 @@ use super::{deadline, with_allowance};
 use crate::schema::{RecordKind, field};
 use crate::view::Record;
 
+const MICROS_PER_DAY: u64 = 86_400_000_000;
+
 /// The records of a case, by kind.
 pub(super) struct Evidence<'a>(BTreeMap<&'a str, Vec<Series<'a>>>);
 
@@ -91,6 +93,25 @@ impl<'a> Evidence<'a> {
         found.sort_by_key(|record| record.entry.seq);
         found.dedup_by_key(|record| record.entry.seq);
         found
+    }
+
+    /// Returns whether an outcome states only the day of a use, and was recorded within `hours` after
+    /// it. A date is stored as midnight, but says no less than an outcome without a time.
+    pub(super) fn has_outcome_of_day(&self, model_use: Record<'_>, hours: Option<u32>) -> bool {
+        let occurred = model_use.occurred();
+        let midnight = Micros(occurred.0 - occurred.0 % MICROS_PER_DAY);
+        let limit = hours.map_or(Micros(u64::MAX), |hours| {
+            with_allowance(deadline(occurred, hours))
+        });
+        let is_earlier = |item: &Item<'_>| {
+            (item.occurred, item.record.entry.seq) < (midnight, model_use.entry.seq)
+        };
+
+        let outcomes = self.0.get(RecordKind::Outcome.name()).into_iter().flatten();
+        outcomes
+            .map(|series| &series.by_occurrence)
+            .filter_map(|items| items.get(items.partition_point(is_earlier)))
+            .any(|item| item.occurred == midnight && item.record.entry.time <= limit)
     }
 }
 

@@ -645,6 +645,13 @@ impl<'a> Judge<'a> {
             let what = format!("a record of kind `{}`", required.kind);
             let hours = required.within_hours;
             let evidence = &self.index.evidence;
+            if self.revision >= Revision::V4
+                && required.kind == RecordKind::Outcome
+                && evidence.has_outcome_of_day(record, hours)
+            {
+                continue;
+            }
+
             let due = DueRecord {
                 model_use: record,
                 hours,

@@ -105,9 +105,13 @@ impl<'e> Case<'e> {
 
             for mut required in required_for(*record, model_use) {
                 let found = evidence.for_use(&required.kind, *record, None, Reading::Stated);
-                if found
-                    .iter()
-                    .any(|candidate| closes(*candidate, model_use, approvals))
+                let is_of_day = approvals.revision() >= Revision::V4
+                    && required.kind == RecordKind::Outcome
+                    && evidence.has_outcome_of_day(*record, None);
+                if is_of_day
+                    || found
+                        .iter()
+                        .any(|candidate| closes(*candidate, model_use, approvals))
                 {
                     required.is_open = false;
                 }

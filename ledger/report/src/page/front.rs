@@ -2,7 +2,7 @@
 //!
 //! Every list here has a limit, so that they fit on two sheets of A4 whatever the number of cases.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::Entry;
 use candor_records::findings::Action;
@@ -152,37 +152,76 @@ fn write_models(page: &mut Html, selection: &Selection<'_>) {
         page.text("p class=\"quiet\"", &format!("The annex has {more}."));
     }
 
+    if selection.bundle.revision() >= Revision::V4 {
+        return list_limits(page, selection);
+    }
+
     let approvals = selection.approvals(selection.bundle.revision());
     let records = selection.unretracted_cases().filter_map(Case::main_record);
     let newest = records.max_by_key(|record| record.occurred());
     let mandate = newest.and_then(|record| approvals.mandate_of(record));
-    let mut limits = mandate
+    let limits = mandate
         .map(|(_, mandate)| Mandate::limits_in_words(mandate))
         .unwrap_or_default();
-    if let Some((_, mandate)) = mandate
-        && selection.bundle.revision() >= Revision::V4
-    {
-        limits.extend(mandate.tools_in_words());
-        if limits.is_empty() {
-            page.text("p", "The approval that applied to the most recent case sets no limit on results or tools.");
-        }
-    }
-
     if !limits.is_empty() {
         page.text(
             "p",
             "The approval that applied to the most recent case sets these limits:",
         );
-        let mut items: Vec<_> = limits
-            .iter()
-            .take(ITEMS_MAX)
-            .map(|limit| truncate(limit, REASON_CHARS_MAX))
-            .collect();
-        if limits.len() > ITEMS_MAX {
-            items.push("The annex has the others.".to_owned());
-        }
-        page.list(&items);
+        page.list(&shorten_limits(&limits));
     }
+}
+
+/// Lists each model's limits, by the approval of its most recent case.
+fn list_limits(page: &mut Html, selection: &Selection<'_>) {
+    let mut records: Vec<_> = selection
+        .unretracted_cases()
+        .filter_map(Case::main_record)
+        .filter(|record| !record.is_unanswered())
+        .collect();
+    records.sort_by_key(|record| record.occurred());
+    let mut newest = BTreeMap::new();
+    for record in records {
+        if let Some(model) = record.get(field::MODEL) {
+            newest.insert(model, record);
+        }
+    }
+
+    let approvals = selection.approvals(selection.bundle.revision());
+    let mut items = Vec::new();
+    for (model, record) in newest {
+        let Some((_, mandate)) = approvals.mandate_of(record) else {
+            continue;
+        };
+        let mut limits = mandate.limits_in_words();
+        limits.extend(mandate.tools_in_words());
+        if limits.is_empty() {
+            limits.push("No limit on results or tools.".to_owned());
+        }
+
+        let model = truncate(&selection.bundle.display_name(model), NAME_CHARS_MAX);
+        items.extend(limits.iter().map(|limit| format!("{model}: {limit}")));
+    }
+
+    if !items.is_empty() {
+        page.text(
+            "p",
+            "The approval of each model's most recent case sets these limits:",
+        );
+        page.list(&shorten_limits(&items));
+    }
+}
+
+fn shorten_limits(limits: &[String]) -> Vec<String> {
+    let mut items: Vec<_> = limits
+        .iter()
+        .take(ITEMS_MAX)
+        .map(|limit| truncate(limit, REASON_CHARS_MAX))
+        .collect();
+    if limits.len() > ITEMS_MAX {
+        items.push("The annex has the others.".to_owned());
+    }
+    items
 }
 
 fn describe_approval(selection: &Selection<'_>, events: &[&Entry]) -> String {

@@ -1,6 +1,6 @@
 //! Counts the uses of each model version, from the segments' stored totals.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::task::{block_in_place, consume_budget};
 
@@ -22,9 +22,13 @@ pub(super) async fn count(
     period: Span,
 ) -> anyhow::Result<BTreeMap<(String, String), UseCounts>> {
     let mut uses = BTreeMap::<_, UseCounts>::new();
+    let mut answered = BTreeSet::new();
     for part in view.snapshot.parts() {
         for total in block_in_place(|| totals::stored(part))? {
             if let Some(version) = selected_version(&total, &view.filter) {
+                if total.calls == 0 || total.decisions > 0 || total.failed < total.calls {
+                    answered.insert(version.clone());
+                }
                 uses.entry(version).or_default();
             }
         }
@@ -38,6 +42,9 @@ pub(super) async fn count(
         }
         consume_budget().await;
     }
+
+    // Calls that all failed before a version answered are no version of their own.
+    uses.retain(|key @ (_, version), _| !version.is_empty() || answered.contains(key));
     Ok(uses)
 }
 

@@ -285,8 +285,8 @@ impl VersionPage {
         if is_untried && is_member(GATEWAY) && !deciders.is_empty() && !deciders.contains(&GATEWAY)
         {
             warnings.push(format!(
-                "Calls through the gateway are recorded as {GATEWAY}. These terms would make each \
-                 such call of this model a violation."
+                "If this model is called through the gateway, also let {GATEWAY} decide. Otherwise \
+                 each such call is a violation."
             ));
         }
         for name in mandate.deciders().chain(mandate.reviewers()) {

@@ -129,3 +129,26 @@ fn editing_the_list_of_approvers_changes_only_later_approvals() {
     assert!(accepts("risk", 5) && !accepts("root", 5));
     assert!(accepts("root", 15) && !accepts("risk", 15));
 }
+
+#[test]
+fn an_outcome_may_state_only_the_day_of_its_decision() {
+    let mandate = json!({"requires": {"records": [{"kind": "outcome", "within_hours": 24}]}});
+    let decided = decision("approved");
+    for (occurred, answer) in [
+        ("2026-03-01T00:00:00Z", Yes),
+        ("2026-03-01T09:00:00Z", No),
+        ("2026-02-28T00:00:00Z", No),
+    ] {
+        let outcome = json!({"kind": "outcome", "by": "service", "occurred": occurred});
+        assert_eq!(
+            verdict(&mandate, &[&decided, &outcome]).governed(),
+            answer,
+            "{occurred}"
+        );
+        assert_eq!(
+            verdict(&mandate, &[&outcome, &decided]).governed(),
+            No,
+            "{occurred}"
+        );
+    }
+}
