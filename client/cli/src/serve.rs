@@ -40,7 +40,7 @@ pub(crate) struct Arguments {
     /// `DIR/gateway.toml`. Default: 127.0.0.1:7480.
     #[arg(long, value_name = "IP:PORT")]
     listen: Option<SocketAddr>,
-    /// Back up the records continuously to this directory or bucket.
+    /// Back up the records continuously to this directory or bucket, from now on.
     #[arg(long, value_name = "LOCATION")]
     backup: Option<String>,
     /// For a directory of release 0.3.0: from now on, the console's link signs in the administrator,
@@ -147,7 +147,7 @@ fn describe(options: &Options, started: &Started) -> String {
         "keys",
         &format!("copy `{directory}` without `data` to a safe place, once: backups have no keys"),
     );
-    match &options.backup {
+    match options.backup.as_ref().or(started.backup.as_ref()) {
         Some(location) => row("backups", &format!("continuously, to {location}")),
         None => row("backups", "none: add `--backup LOCATION`"),
     }

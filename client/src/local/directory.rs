@@ -11,6 +11,8 @@ use candor_storage::file;
 
 /// Holds the lock files. It is created first, and so marks a directory as a ledger's.
 const LOCKS: &str = ".candor-locks";
+/// The root of a new volume has this directory.
+const LOST_AND_FOUND: &str = "lost+found";
 
 /// A lock file of a [`LedgerDirectory`].
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +37,10 @@ pub struct LedgerDirectory {
 }
 
 impl LedgerDirectory {
+    /// The file in which a server says what is wrong with the backup. Otherwise it does not exist.
+    #[doc(hidden)]
+    pub const BACKUP_PROBLEM: &str = "data/backup-problem";
+
     /// Returns whether a directory is a ledger's.
     pub fn exists(path: &Path) -> bool {
         path.join(LOCKS).is_dir()
@@ -59,7 +65,8 @@ impl LedgerDirectory {
         }
 
         // In this order, the files of a concurrent first start are not taken for somebody else's.
-        let is_empty = fs::read_dir(&path)?.next().is_none();
+        let is_empty = fs::read_dir(&path)?
+            .all(|entry| entry.is_ok_and(|entry| entry.file_name() == LOST_AND_FOUND));
         // A copy, such as that of `cp ledger/*`, may lack the locks.
         let is_ledger = Self::exists(&path) || path.join("services/anchor.token").is_file();
         if !is_empty && !is_ledger {

@@ -38,6 +38,11 @@ pub(crate) fn close() {
     if let Some(ledger) = OPENED.get() {
         // The server also ends without this.
         let _ = wait_for(ledger.close());
+
+        let file = parent(&ledger.config_file()).join(LedgerDirectory::BACKUP_PROBLEM);
+        if let Ok(problem) = std::fs::read_to_string(file) {
+            eprintln!("warning: the ledger's backup has a problem: {problem}");
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::io::BufReader;
 use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -97,6 +97,7 @@ fn fail(folder: &Path, line: &str) -> String {
 async fn clients_share_a_ledger_and_lose_nothing_when_its_server_is_replaced_or_killed() {
     let folder = tempfile::tempdir().unwrap();
     let directory = folder.path().join("ledger");
+    fs::create_dir_all(directory.join("lost+found")).unwrap();
     let opened = join_all((0..4).map(|_| open(&directory))).await;
 
     let count = AtomicUsize::new(0);
@@ -213,6 +214,30 @@ async fn the_server_checks_the_host_and_makes_a_backup_that_restores() {
     server.signal(Signal::TERM);
     assert!(server.0.wait().unwrap().success());
 
+    // A command backs up too, or says that it could not. A copy leaves the backup alone.
+    let add = |id: &str, ledger: &str| {
+        succeed(
+            folder,
+            &format!("record add {id} --kind decision --field model=m --config {ledger}"),
+        )
+    };
+    let copy = Command::new("cp")
+        .args(["-a", "ledger", "copy"])
+        .current_dir(folder)
+        .status();
+    assert!(copy.unwrap().success());
+    assert!(add("in-the-copy", "copy").contains("moved or copied"));
+
+    fs::rename(folder.join("backup"), folder.join("away")).unwrap();
+    assert!(add("unmounted", "ledger").contains("nothing is backed up"));
+    assert!(
+        fail(folder, "doctor --config ledger/operator.toml")
+            .contains("the backup on this machine: nothing")
+    );
+    fs::rename(folder.join("away"), folder.join("backup")).unwrap();
+    let output = add("mounted", "ledger");
+    assert!(!output.contains("backup"), "{output}");
+
     // The steps of docs/guides/serve.md.
     fs::remove_dir_all(directory.join("data")).unwrap();
     let config = directory.join("node.toml");
@@ -229,6 +254,10 @@ async fn the_server_checks_the_host_and_makes_a_backup_that_restores() {
 
     let (ledger, client) = open(&directory).await;
     assert_stored(&client, seq, "loan-17").await;
+    for id in ["unmounted", "mounted"] {
+        succeed(folder, &format!("record show {id} --config ledger"));
+    }
+    fail(folder, "record show in-the-copy --config ledger");
     record(&client, "loan-18").await.unwrap();
     ledger.close().await;
 }

@@ -33,6 +33,7 @@ pub(super) const GATEWAY_CLIENT: &str = ".gateway-client.toml";
 pub(super) const ANCHOR_CLIENT: &str = ".anchor-client.toml";
 
 pub(super) const DATA: &str = "data";
+pub(super) const BACKUP: &str = "data/backup.toml";
 pub(super) const CONSOLE_DATA: &str = "data/console";
 pub(super) const LOG: &str = "serve.log";
 /// Names the deployment that has taken the ledger over.

@@ -5,25 +5,23 @@
 //! the process ends. [`candor_client::LocalLedger`] is the clients' side.
 
 use std::fs::File;
-use std::future::pending;
 use std::io::{self, IsTerminal as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use candor_client::{DirectoryLock, LedgerDirectory};
 use candor_gateway::Settings;
 use candor_runtime::stop_signal;
-use candor_services::anchor;
-use candor_services::backup::Location;
+use candor_services::anchor::{self, Destination, DirectoryBackup};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
 pub use self::handover::Handover;
 use crate::dev::programs;
 
+mod backup;
 mod configs;
 mod console;
 mod credentials;
@@ -54,6 +52,8 @@ pub struct Started {
     pub address: SocketAddr,
     pub gateway: Settings,
     pub has_console: bool,
+    /// The location of `--backup`, from this start or an earlier one.
+    pub backup: Option<String>,
 }
 
 /// Serves until SIGTERM or Ctrl-C, or until its terminal closes.
@@ -63,7 +63,7 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
     // These may be relative to the working directory, which is about to change.
     let directory = Arc::new(LedgerDirectory::open(&options.directory)?);
     let console = programs::find_installed("candor-console")?;
-    let backup = options.backup.as_deref().map(open_backup).transpose()?;
+    let backup = options.backup.as_deref().map(backup::open).transpose()?;
 
     locks::take_over(&directory).await?;
     prepare(&directory)?;
@@ -77,7 +77,12 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
     gateway::list_for_doctor(&gateway)?;
 
     let services = async {
-        let _ready = locks::announce_ready(&directory).await?;
+        let destination = backup::destination(backup)?;
+        let backup = match &destination {
+            Destination::Given(to) | Destination::Remembered(to) => Some(to.clone()),
+            Destination::None | Destination::Unusable(_) => None,
+        };
+        let ready = locks::announce_ready(&directory).await?;
 
         // Dropping the set ends the console.
         let mut background = JoinSet::new();
@@ -89,16 +94,19 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
                     address,
                     gateway,
                     has_console: console.is_some(),
+                    backup,
                 });
                 if let Some(command) = console {
                     background.spawn(console::run(command));
                 }
             });
-        tokio::select! {
-            biased;
-            failed = run_anchor(backup) => failed,
-            stopped = serving => Ok(stopped?),
-        }
+        let serving = async {
+            serving.await?;
+            // A client that comes during the last copy waits for the next server.
+            Ok(ready.unlock()?)
+        };
+        let is_on_demand = false;
+        with_anchor(destination, is_on_demand, serving).await
     };
     node::run_during(Box::pin(services)).await
 }
@@ -119,17 +127,16 @@ pub async fn run_on_demand(directory: &Path, log_to: impl FnOnce(File)) -> anyho
     prepare(&directory)?;
     log_to(open_log()?);
     let services = async {
+        let stop = stop_signal()?;
         let serving = async {
             let ready = locks::announce_ready(&directory).await?;
-            locks::wait_until_unneeded(&directory, &ready).await
+            tokio::select! {
+                unneeded = locks::wait_until_unneeded(&directory, &ready) => unneeded,
+                () = stop => Ok(()),
+            }
         };
-        tokio::select! {
-            biased;
-            // The anchor reads its configuration first, so that the client sees an error in it.
-            failed = run_anchor(None) => failed,
-            unneeded = serving => unneeded,
-            () = stop_signal()? => Ok(()),
-        }
+        let is_on_demand = true;
+        with_anchor(backup::destination(None)?, is_on_demand, serving).await
     };
 
     // The client that reads standard error may be gone by now.
@@ -172,28 +179,29 @@ fn stop_request() -> io::Result<impl Future<Output = ()>> {
     })
 }
 
-/// Checks a backup's location, and returns it in a form that needs no working directory.
-fn open_backup(location: &str) -> anyhow::Result<String> {
-    if location.contains("://") {
-        Location::open(location, None, false)?;
-        return Ok(location.to_owned());
-    }
-
-    let path = std::path::absolute(location)?;
-    candor_storage::file::create_private_directory(&path)
-        .with_context(|| format!("cannot create `{location}`"))?;
-    let path = path.to_str().context("the backup's path is not UTF-8")?;
-    Ok(path.to_owned())
-}
-
-/// Runs the anchor, which also backs up. Ends only with an error.
-async fn run_anchor(backup: Option<String>) -> anyhow::Result<()> {
-    let config = Path::new(layout::ANCHOR_CONFIG);
-    let Some(to) = backup else {
-        let run_once = false;
-        return anchor::run_file(config, run_once, pending()).await;
+/// Runs the anchor during `serving`, and until the backup has what that recorded.
+async fn with_anchor(
+    destination: Destination,
+    is_on_demand: bool,
+    serving: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
+    let backup = DirectoryBackup {
+        destination,
+        client: layout::OPERATOR_CLIENT.into(),
+        problem_file: LedgerDirectory::BACKUP_PROBLEM.into(),
+        is_on_demand,
     };
-    anchor::run_file_with_backup(config, to, layout::OPERATOR_CLIENT.into(), pending()).await
+
+    // The anchor reads its configuration first, so that a client sees an error in it.
+    let mut served = Ok(());
+    let stop = Box::pin(async { served = serving.await });
+    Box::pin(anchor::run_directory(
+        Path::new(layout::ANCHOR_CONFIG),
+        &backup,
+        stop,
+    ))
+    .await?;
+    served
 }
 
 fn open_log() -> anyhow::Result<File> {

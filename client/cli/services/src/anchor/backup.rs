@@ -3,6 +3,7 @@
 //! A witness refuses for ever a ledger that lost an entry which it has seen. So the anchor hands
 //! out a checkpoint only once a restore would have it.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use anyhow::{Context as _, bail};
 use candor_ledger::ids::TreeSize;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::config::{self, Config};
@@ -21,13 +22,14 @@ type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A backup that is further behind is not healthy.
-const LAG_MAX: Duration = Duration::from_mins(1);
+pub(super) const LAG_MAX: Duration = Duration::from_mins(1);
 
 /// A running backup. It ends when the last clone is dropped.
 #[derive(Clone)]
 pub(super) struct Backup {
     state: watch::Receiver<State>,
     wait_max: Duration,
+    copy_wanted: Arc<Notify>,
 }
 
 impl Backup {
@@ -37,12 +39,15 @@ impl Backup {
         candor_storage::file::create_private_directory(&scratch)
             .with_context(|| format!("cannot create `{}`", scratch.display()))?;
 
+        let copy_wanted = Arc::new(Notify::new());
         let settings = Settings {
             to: backup.to.clone(),
             archive: backup.archive.clone(),
             client: backup.client.as_ref().unwrap_or(&config.client).clone(),
             interval: backup.interval,
             generation_interval: backup.generation_interval,
+            resumes: backup.resumes,
+            copy_wanted: Arc::clone(&copy_wanted),
             options: Options {
                 retention: Retention {
                     last: backup.keep_last,
@@ -58,6 +63,7 @@ impl Backup {
         Ok(Self {
             state: continuous::start(settings).context("cannot start the backup")?,
             wait_max: backup.wait_max,
+            copy_wanted,
         })
     }
 
@@ -79,6 +85,15 @@ impl Backup {
                 changed.context("the backup has ended")?;
             }
         }
+    }
+
+    pub(super) fn state(&self) -> State {
+        self.state.borrow().clone()
+    }
+
+    /// Makes the next copy start without its pause.
+    pub(super) fn hurry(&self) {
+        self.copy_wanted.notify_one();
     }
 
     /// Waits for the first generation, and fails if that did.

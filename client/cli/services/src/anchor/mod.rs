@@ -18,6 +18,7 @@ mod authority;
 mod backup;
 mod config;
 mod daily;
+mod directory;
 mod heads;
 mod http;
 mod indexing;
@@ -29,7 +30,9 @@ mod timestamps;
 mod witness;
 
 pub use config::EXAMPLE;
-pub use service::{run_file, run_file_with_backup, run_file_with_default_backup};
+#[doc(hidden)]
+pub use directory::{Destination, DirectoryBackup};
+pub use service::{run_directory, run_file, run_file_with_backup, run_file_with_default_backup};
 
 /// Checks the text of a configuration, without opening the files that it names.
 #[doc(hidden)]

@@ -15,6 +15,7 @@ use super::authority::AuthorityClient;
 use super::backup::Backup;
 use super::config::Config;
 use super::daily::DailyTask;
+use super::directory::DirectoryBackup;
 use super::heads::HeadsTask;
 use super::http::Http;
 use super::indexing::IndexTask;
@@ -29,7 +30,19 @@ pub async fn run_file(
     once: bool,
     stop: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
-    run(Config::read(path)?, once, stop).await
+    run(Config::read(path)?, once, None, stop).await
+}
+
+/// Like [`run_file`], for the server of a ledger's directory.
+#[doc(hidden)]
+pub async fn run_directory(
+    path: &Path,
+    directory: &DirectoryBackup,
+    stop: impl Future<Output = ()>,
+) -> anyhow::Result<()> {
+    let mut config = Config::read(path)?;
+    directory.configure(&mut config);
+    run(config, false, Some(directory), stop).await
 }
 
 /// Like [`run_file`], and backs up to the location `to` with the client configuration `client`.
@@ -44,7 +57,7 @@ pub async fn run_file_with_backup(
     let backup = config.backup.get_or_insert_default();
     backup.to = to;
     backup.client = Some(client);
-    run(config, false, stop).await
+    run(config, false, None, stop).await
 }
 
 /// Like [`run_file_with_backup`], but a `to` or `client` in the file's `[backup]` takes precedence.
@@ -61,10 +74,15 @@ pub async fn run_file_with_default_backup(
         backup.to = to;
     }
     backup.client.get_or_insert(client);
-    run(config, false, stop).await
+    run(config, false, None, stop).await
 }
 
-async fn run(config: Config, once: bool, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
+async fn run(
+    config: Config,
+    once: bool,
+    directory: Option<&DirectoryBackup>,
+    stop: impl Future<Output = ()>,
+) -> anyhow::Result<()> {
     let client = Client::from_config(&config.client)?;
     ensure!(
         client.tenant() == reserved::TENANT || !config.anchors(),
@@ -81,6 +99,13 @@ async fn run(config: Config, once: bool, stop: impl Future<Output = ()>) -> anyh
     let mut registry = Registry::default();
     let tasks = build_tasks(&config, &client, backup.as_ref(), once, &mut registry)?;
 
+    let watched = directory.zip(backup.clone());
+    let stop = async {
+        match watched {
+            Some((directory, backup)) => Box::pin(directory.watch(&backup, &client, stop)).await,
+            None => stop.await,
+        }
+    };
     let work = async {
         if !once {
             return run_forever(tasks, &config, backup, registry).await;

@@ -19,6 +19,7 @@ use super::continuity::OtherHistory;
 use super::create::{NeedsGeneration, Options, PublishedBut, TailWriter, create};
 use super::location::Location;
 use super::{Status, status};
+use crate::clock::now;
 
 /// A request to a bucket may hang for much longer than the tail can wait.
 const COPY_TIMEOUT: Duration = Duration::from_mins(2);
@@ -35,6 +36,10 @@ pub(crate) struct Settings {
     pub(crate) interval: Duration,
     pub(crate) generation_interval: Duration,
     pub(crate) options: Options,
+    /// Whether a start makes do with a recent generation, as a server for one command must.
+    pub(crate) resumes: bool,
+    /// Ends the pause before the next copy.
+    pub(crate) copy_wanted: Arc<Notify>,
 }
 
 /// A job whose last attempt may have failed.
@@ -56,8 +61,10 @@ pub(crate) struct State {
     pub(crate) failures: BTreeMap<Step, String>,
     /// Whether the cluster is a drill, or has another history than the backup.
     pub(crate) is_other_history: bool,
-    /// The number of generations that were attempted.
+    /// The number of generations that were attempted, or resumed.
     pub(crate) runs: u64,
+    /// Whether a generation is being made.
+    pub(crate) is_generating: bool,
     status: Option<Status>,
 }
 
@@ -106,6 +113,7 @@ pub(crate) fn start(settings: Settings) -> anyhow::Result<watch::Receiver<State>
         failures: BTreeMap::new(),
         is_other_history: false,
         runs: 0,
+        is_generating: false,
         status: None,
     });
     let shared = Arc::new(Shared {
@@ -176,7 +184,8 @@ impl Shared {
                 drop(timeout(self.settings.interval, writer.report(status)).await);
                 reported = Some(started);
             }
-            sleep(self.settings.interval.saturating_sub(started.elapsed())).await;
+            let pause = self.settings.interval.saturating_sub(started.elapsed());
+            drop(timeout(pause, self.settings.copy_wanted.notified()).await);
         }
     }
 
@@ -208,8 +217,27 @@ impl Shared {
         Ok(())
     }
 
+    /// Takes over the newest generation, unless the next is due. Returns the time until then.
+    async fn resume(&self, location: &Location) -> Option<Duration> {
+        let status = status(&location.storage).await.ok()??;
+        let age = Duration::from_micros(now().0.checked_sub(status.created?.0)?);
+        let rest = self.settings.generation_interval.checked_sub(age)?;
+        self.state.send_modify(|state| {
+            state.runs += 1;
+            state.status = Some(status);
+        });
+        Some(rest)
+    }
+
     async fn make_generations(&self, location: &Location) {
+        if self.settings.resumes
+            && let Some(rest) = self.resume(location).await
+        {
+            drop(timeout(rest, self.generation_wanted.notified()).await);
+        }
+
         loop {
+            self.state.send_modify(|state| state.is_generating = true);
             let made = Box::pin(self.make_generation(location)).await;
             self.record(Step::Generation, made.as_ref().err());
 
@@ -222,6 +250,7 @@ impl Shared {
             let status = status(&location.storage).await.ok().flatten();
             self.state.send_modify(|state| {
                 state.runs += 1;
+                state.is_generating = false;
                 state.status = status.or(state.status);
             });
 

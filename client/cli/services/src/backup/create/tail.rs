@@ -17,7 +17,7 @@ use crate::backup::encoding::push_line;
 use crate::backup::expiry::is_stub;
 use crate::backup::location::Location;
 use crate::backup::manifest::Manifest;
-use crate::backup::published::{ManifestState, highest_from};
+use crate::backup::published::{ManifestState, highest_from, manifest_name};
 use crate::backup::tail::{self, Segment};
 use crate::clock::now;
 
@@ -162,10 +162,14 @@ impl<'a> TailWriter<'a> {
     }
 
     /// A restored copy of the cluster may have published a generation. That takes no segment's name,
-    /// but a restore would no longer reach the segments of this cluster.
+    /// but a restore would no longer reach the segments of this cluster. Nor would it if the manifest
+    /// has vanished.
     async fn check_new_generation(&mut self) -> anyhow::Result<()> {
         let known = self.manifest_number;
-        if highest_from(&self.location.storage, known).await? > known {
+        let storage = &self.location.storage;
+        if highest_from(storage, known).await? > known
+            || storage.len(&manifest_name(known)).await?.is_none()
+        {
             let (number, _) = continued_manifest(&self.cluster, self.location).await?;
             self.manifest_number = number;
         }
