@@ -173,7 +173,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
             };
             trino::query(trino, &client, request).await
         }
-        _ => run_with_replica(arguments).await,
+        _ => Box::pin(run_with_replica(arguments)).await,
     }
 }
 

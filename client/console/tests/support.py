@@ -19,7 +19,6 @@ import tempfile
 import time
 import unittest
 from collections.abc import Callable
-from datetime import datetime, timezone
 from pathlib import Path
 from typing import Any
 
@@ -47,17 +46,10 @@ def stdout_of(*command: str, code: int = 0) -> str:
     return done.stdout
 
 
-def dated(record: dict[str, Any]) -> dict[str, Any]:
-    """Dates a decision now, unless it has a time. An undated import is never governed."""
-    if "model" not in record or record.keys() & {"event", "occurred", "timestamp"}:
-        return record
-    return {**record, "timestamp": datetime.now(timezone.utc).isoformat()}
-
-
 def add(records: list[dict[str, Any]]) -> None:
     """Imports the records and waits until they are sealed."""
     with tempfile.NamedTemporaryFile("w", suffix=".jsonl") as file:
-        file.writelines(json.dumps(dated(record)) + "\n" for record in records)
+        file.writelines(json.dumps(record) + "\n" for record in records)
         file.flush()
         run(CANDOR, "record", "import", file.name, *AS_GIVEN)
 

@@ -21,11 +21,12 @@ import urllib.error
 import urllib.parse
 import urllib.request
 import uuid
+from datetime import datetime, timezone
 from pathlib import Path
 
 import duckdb
 import generated_cases
-from support import AS_GIVEN, CANDOR, CONSOLE, TIMEOUT_S, dated, free_port, run, serve, stdout_of, wait_for
+from support import AS_GIVEN, CANDOR, CONSOLE, TIMEOUT_S, free_port, run, serve, stdout_of, wait_for
 
 MANDATE = {
     "category": "loan",
@@ -72,6 +73,13 @@ RATINGS = {
 def rating(judgement: dict) -> str | None:
     """Returns a judgement's key in `RATINGS`."""
     return "as_stated" if judgement["as_stated"] else judgement["governed"]
+
+
+def dated(record: dict) -> dict:
+    """Dates a decision now, unless it has a time. An undated import is never governed."""
+    if "model" not in record or record.keys() & {"event", "occurred", "timestamp"}:
+        return record
+    return {**record, "timestamp": datetime.now(timezone.utc).isoformat()}
 
 
 def linked_cases(page: str) -> set[str]:

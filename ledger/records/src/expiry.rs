@@ -112,20 +112,20 @@ fn case_origin(revision: Revision, entries: &[&Entry]) -> Option<(Option<String>
         .or_else(|| records().find(|record| record.is_model_use()))
         .or_else(|| records().next())?;
 
-    let model = record.get(field::MODEL);
+    let mut model = record.get(field::MODEL);
     let is_shared = records()
         .filter(|record| record.is_model_use())
         .filter_map(|record| record.get(field::MODEL))
         .any(|other| Some(other) != model);
-    let model = model
-        .filter(|_| revision < Revision::V4 || !is_shared)
-        .map(str::to_owned);
+    if is_shared && revision >= Revision::V4 {
+        model = None;
+    }
 
     let events = entries.iter().copied().filter_map(Event::of);
     let time = events
         .map(|event| event.time)
         .fold(record.occurred(), Ord::max);
-    Some((model, time))
+    Some((model.map(str::to_owned), time))
 }
 
 /// Returns the model and the time of a result's last write.

@@ -102,7 +102,7 @@ pub(super) fn facts(kind: Kind, reporter: &str, time: Micros, error: &str) -> Fa
 }
 
 /// Describes the erasures within the minimum period of one rule. A further one opens it again.
-pub(super) fn early_erasures(rule: &str, erasures: &EarlyErasures) -> Facts {
+pub(crate) fn early_erasures(rule: &str, erasures: &EarlyErasures) -> Facts {
     let EarlyErasures {
         count,
         first,

@@ -325,22 +325,31 @@ pub(crate) fn open_gaps(
 ) -> anyhow::Result<BTreeMap<String, Facts>> {
     let mut failed = gaps(snapshot)?;
     failed.retain(|_, test| test.outcome == TestOutcome::Failed);
-    if failed.is_empty() {
-        return Ok(BTreeMap::new());
+    let findings = failed
+        .into_iter()
+        .map(|(source, test)| (source, test.facts));
+    only_open(findings.collect(), snapshot, approvals)
+}
+
+/// Leaves out the findings that somebody has closed.
+pub(crate) fn only_open(
+    mut findings: BTreeMap<String, Facts>,
+    snapshot: &Snapshot,
+    approvals: &Approvals,
+) -> anyhow::Result<BTreeMap<String, Facts>> {
+    if findings.is_empty() {
+        return Ok(findings);
     }
 
     let mut steps = block_in_place(|| steps::since(snapshot, 0))?;
     steps.retain(|step| {
         !step.action.closes() || approvals.may_resolve_for(&step.actor, step.seq, &[])
     });
-    failed.retain(|_, test| {
-        let own = steps.iter().filter(|step| step.finding == test.facts.id);
-        FindingState::of(own, &test.facts.basis).closed_by.is_none()
+    findings.retain(|_, facts| {
+        let own = steps.iter().filter(|step| step.finding == facts.id);
+        FindingState::of(own, &facts.basis).closed_by.is_none()
     });
-    Ok(failed
-        .into_iter()
-        .map(|(source, test)| (source, test.facts))
-        .collect())
+    Ok(findings)
 }
 
 /// Quotes a name so that it cannot end its own quotation.

@@ -51,10 +51,11 @@ use crate::retention::minimums::Minimums;
 use crate::sql::Engine;
 pub(crate) use delivery::DeliveryProgress;
 use failed_tests::FailedTests;
+pub(crate) use failures::early_erasures;
 pub(crate) use failures::record_failure;
 use measures::{TestOutcome, TestResult};
 pub(crate) use measures::{
-    collect_measurements, drift_id, is_analysis_finding, open_gaps, record_failed_tests,
+    collect_measurements, drift_id, is_analysis_finding, only_open, open_gaps, record_failed_tests,
 };
 use receipts::ReceiptLog;
 use settings::AlertSettings;
@@ -430,7 +431,7 @@ impl Monitor {
 
         let mut open = Vec::new();
         for (rule, erasures) in early::find(&minimums, &snapshot, engine).await? {
-            let facts = failures::early_erasures(&rule, &erasures);
+            let facts = early_erasures(&rule, &erasures);
             let mut store = self.store();
             if store.lifecycle(&facts).closed_by.is_none() {
                 open.push(facts.summary.clone());

@@ -398,18 +398,11 @@ impl ReportArgs {
             let strays = events::describe_open(&counts);
             warnings.extend(strays.map(|strays| format!("{strays}: see the findings")));
             stated.events = Some(counts);
-            stated.remarks.extend(remarks::gaps(&tables, &judge).await?);
+            let open = remarks::open_findings(sources, &tables, &judge);
+            stated.remarks.extend(Box::pin(open).await?);
         }
 
-        if self.contents && scope.person.is_none() && outline.cases.len() > DETAILED_MAX {
-            warnings.push(format!(
-                "only the {DETAILED_MAX} cases that are shown in detail have their contents"
-            ));
-        }
-        if scope.person.is_some() && !self.contents {
-            warnings
-                .push("the report has no stored reasons; `--contents` includes them".to_owned());
-        }
+        warnings.extend(self.warn_of_missing_contents(&scope, outline.cases.len()));
 
         let (html, verdict) = tokio::task::block_in_place(|| render_and_verify(&bundle, client))?;
         let has_unproved = verdict
@@ -423,6 +416,22 @@ impl ReportArgs {
             verdict,
             warnings,
         })
+    }
+
+    fn warn_of_missing_contents(
+        &self,
+        scope: &candor_report::Scope,
+        cases: usize,
+    ) -> Option<String> {
+        if self.contents && scope.person.is_none() && cases > DETAILED_MAX {
+            return Some(format!(
+                "only the {DETAILED_MAX} cases that are shown in detail have their contents"
+            ));
+        }
+        if !self.contents && scope.person.is_some() {
+            return Some("the report has no stored reasons; `--contents` includes them".to_owned());
+        }
+        None
     }
 
     /// Loads the laws that were requested. Without any, a report that is not on a person has those

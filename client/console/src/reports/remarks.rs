@@ -8,9 +8,11 @@ use candor_records::names;
 use candor_report::{ModelName, Remark, Scope, Topic};
 
 use super::Sources;
-use crate::findings::{collect_measurements, open_gaps};
+use crate::findings::{Facts, collect_measurements, early_erasures, only_open, open_gaps};
 use crate::governance::Judge;
 use crate::monitoring::Selection;
+use crate::retention::early;
+use crate::retention::minimums::Minimums;
 use crate::sql::Tables;
 
 /// Returns the results on fairness and drift for the model versions that a period's cases use.
@@ -83,8 +85,19 @@ fn is_in_period(month: Option<&str>, scope: &Scope) -> bool {
     since.is_none_or(|first| first <= month) && until.is_none_or(|last| month <= last)
 }
 
+/// Names a period's open findings that its cases do not show themselves.
+pub(super) async fn open_findings(
+    sources: &Sources<'_>,
+    tables: &Tables,
+    judge: &Judge,
+) -> anyhow::Result<Vec<Remark>> {
+    let mut remarks = gaps(tables, judge).await?;
+    remarks.extend(erasures(sources, tables, judge).await?);
+    Ok(remarks)
+}
+
 /// Names the open findings on missing records, of the sources that recorded a period's cases.
-pub(super) async fn gaps(tables: &Tables, judge: &Judge) -> anyhow::Result<Vec<Remark>> {
+async fn gaps(tables: &Tables, judge: &Judge) -> anyhow::Result<Vec<Remark>> {
     let mut open = open_gaps(&tables.snapshot, &judge.models.approvals)?;
     let mut remarks = Vec::new();
     if open.is_empty() {
@@ -93,8 +106,7 @@ pub(super) async fn gaps(tables: &Tables, judge: &Judge) -> anyhow::Result<Vec<R
 
     let add = |[source]: [Option<&str>; 1]| {
         if let Some(facts) = source.and_then(|source| open.remove(source)) {
-            let text = format!("{} The finding {} is still open.", facts.summary, facts.id);
-            remarks.push(Remark::new(Topic::Omission, String::new(), text, None));
+            remarks.push(on_open_finding(&facts));
         }
         Ok(())
     };
@@ -106,6 +118,34 @@ pub(super) async fn gaps(tables: &Tables, judge: &Judge) -> anyhow::Result<Vec<R
         )
         .await?;
     Ok(remarks)
+}
+
+/// Names the open findings on erasures within a minimum period that concern a period's cases.
+async fn erasures(
+    sources: &Sources<'_>,
+    tables: &Tables,
+    judge: &Judge,
+) -> anyhow::Result<Vec<Remark>> {
+    let snapshot = sources.snapshot;
+    let minimums = Minimums::at(sources.client, snapshot, sources.folder).await?;
+    let found = early::find(&minimums, snapshot, sources.engine).await?;
+    let findings = found
+        .iter()
+        .map(|(rule, erasures)| (rule.clone(), early_erasures(rule, erasures)))
+        .collect();
+
+    let mut remarks = Vec::new();
+    for (rule, facts) in only_open(findings, snapshot, &judge.models.approvals)? {
+        if early::count_in(tables, &minimums, &rule).await? > 0 {
+            remarks.push(on_open_finding(&facts));
+        }
+    }
+    Ok(remarks)
+}
+
+fn on_open_finding(facts: &Facts) -> Remark {
+    let text = format!("{} The finding {} is still open.", facts.summary, facts.id);
+    Remark::new(Topic::Omission, String::new(), text, None)
 }
 
 /// Names each time that the ledger was restored or recovered, and what that may have lost.

@@ -118,7 +118,7 @@ fn a_law_table_counts_nothing_foreign_missing_or_stated_afterwards_as_evidence()
         });
         let records = json!([
             {"content": "why"},
-            {"kind": "inference", "status": "error", "model_version": null},
+            {"kind": "inference", "status": "error", "model_version": null, "prediction": null},
             {"id": "b", "consequence": "significant", "occurred": null},
         ]);
         ledger.add_all(&imported, &records);
@@ -133,8 +133,9 @@ fn a_law_table_counts_nothing_foreign_missing_or_stated_afterwards_as_evidence()
                 "Article 12(3)" => "Not assessed: it binds only remote biometric",
                 // The call is complete, and the contents of the decision were erased early.
                 "Articles 19(1) and 26(6)" | "Requirement 10.5.1" => "Not evidenced for all. ",
-                "Article 14(4)(d)" | "Article 14(4)(e)" | "Article 22(3)" | "Article 73"
-                | "Article 86(1)" => "No occasion arose: ",
+                "Article 14(4)(d)" | "Article 14(4)(e)" | "Article 22(3)" | "Article 73" => {
+                    "No occasion arose: "
+                }
                 _ => "Not evidenced. ",
             };
             assert!(evidence.starts_with(expected), "{section}: {evidence}");

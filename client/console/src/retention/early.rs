@@ -11,7 +11,7 @@ use super::minimums::{Minimum, Minimums};
 use super::periods;
 use crate::replica::Snapshot;
 use crate::replica::filter::{Filter, KeyColumn};
-use crate::sql::{Engine, seq_condition};
+use crate::sql::{Engine, Tables, seq_condition};
 
 /// The derived file with the first entry that was not examined, and the sums so far.
 const FILE: &str = "early-erasures";
@@ -77,6 +77,34 @@ pub(crate) async fn find(
     Ok(found)
 }
 
+/// Counts the early erasures under the minimums of one name, in the cases that `tables` have.
+pub(crate) async fn count_in(
+    tables: &Tables,
+    minimums: &Minimums,
+    name: &str,
+) -> anyhow::Result<u64> {
+    let mut queries = Vec::new();
+    for minimum in &minimums.all {
+        let (own_name, _) = minimum.rule.days()?;
+        if own_name == name {
+            queries.push(sql(minimum, "TRUE", 0)?);
+        }
+    }
+    if queries.is_empty() {
+        return Ok(0);
+    }
+
+    let mut count = 0;
+    let add = |_: [Option<&str>; 1]| {
+        count += 1;
+        Ok(())
+    };
+    tables
+        .each_row(&queries.join(" UNION "), Vec::new(), add)
+        .await?;
+    Ok(count)
+}
+
 /// Returns a condition that holds for all entries of the cases with an erasure from `first` on.
 fn cases_with_erasures(snapshot: &Snapshot, first: u64) -> anyhow::Result<Option<String>> {
     let mut filters = Vec::new();
@@ -121,7 +149,7 @@ fn sql(minimum: &Minimum, cases: &str, first: u64) -> anyhow::Result<String> {
         .unwrap_or_default();
     Ok(format!(
         "SELECT DISTINCT e.seq FROM ({records}) AS r
-         JOIN (SELECT * FROM entries WHERE op = 'value.erase' AND seq >= {first}) AS e ON e.subject = r.subject
+         JOIN (SELECT * FROM ledger WHERE op = 'value.erase' AND seq >= {first}) AS e ON e.subject = r.subject
          WHERE r.seq < e.seq AND e.time < r.until AND e.time >= {since} {until}
              AND (e.content = r.content OR e.reason_code NOT LIKE '{RETENTION_REASON}%')"
     ))

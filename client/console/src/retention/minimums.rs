@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use anyhow::Context as _;
+use candor_client::Client;
 use candor_ledger::expiry::DELAY_DAYS;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::{Role, Roles};
@@ -48,8 +49,15 @@ struct Version {
 
 impl Minimums {
     pub(crate) async fn load(replica: &Replica, folder: &Path) -> anyhow::Result<Self> {
-        let snapshot = replica.snapshot()?;
-        let mut versions = file_versions(&snapshot, folder)?;
+        Self::at(&replica.client, &replica.snapshot()?, folder).await
+    }
+
+    pub(crate) async fn at(
+        client: &Client,
+        snapshot: &Snapshot,
+        folder: &Path,
+    ) -> anyhow::Result<Self> {
+        let mut versions = file_versions(snapshot, folder)?;
 
         // A file that was there before this release keeps working as it did.
         let is_new_file = versions.first().is_some_and(|first| first.rules.is_empty());
@@ -61,7 +69,7 @@ impl Minimums {
             (is_new_file && version.saved.is_none())
                 || safeguard.is_some_and(|safeguard| safeguard.time <= change)
         };
-        versions.extend(ledger_versions(&snapshot));
+        versions.extend(ledger_versions(snapshot));
 
         let mut all = Vec::new();
         for (position, version) in versions.iter().enumerate() {
@@ -78,10 +86,10 @@ impl Minimums {
                 {
                     minimum.is_kept = is_guarded(version, next.since);
                     minimum.until = if minimum.is_kept {
-                        let roles = roles(replica, &snapshot).await?;
+                        let roles = roles(client, snapshot).await?;
                         later
                             .iter()
-                            .filter_map(|change| change.settled(&snapshot, &roles))
+                            .filter_map(|change| change.settled(snapshot, &roles))
                             .min()
                     } else {
                         Some(after_delay(next.since))
@@ -224,9 +232,9 @@ fn file_versions(snapshot: &Snapshot, folder: &Path) -> anyhow::Result<Vec<Versi
 }
 
 /// Returns the tenant's roles, which a pruned replica may lack.
-pub(crate) async fn roles(replica: &Replica, snapshot: &Snapshot) -> anyhow::Result<Roles> {
+pub(crate) async fn roles(client: &Client, snapshot: &Snapshot) -> anyhow::Result<Roles> {
     if snapshot.first == Seq(0) {
         return Ok(Models::load(snapshot)?.approvals.roles().clone());
     }
-    Ok(Box::pin(replica.client.roles()).await?)
+    Ok(Box::pin(client.roles()).await?)
 }

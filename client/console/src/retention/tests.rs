@@ -13,6 +13,7 @@ use super::forecast::Forecast;
 use super::minimums::Minimums;
 use super::schedule::{Run, Schedule, ScheduleState};
 use super::{EXAMPLE, FILE, Rules, early};
+use crate::reports::{ReportArgs, Sources};
 use crate::sql::Engine;
 use crate::testing::{Ledger, assert_contains, error_text, rows, tables, with_ledger};
 
@@ -403,7 +404,7 @@ fn only_an_erasure_within_a_minimum_is_found_even_if_the_rule_was_gone_for_a_mom
         keep_loans(&ledger, 1, 5);
         ledger.advance(WEEK);
         ledger.add(json!({"id": "new", "category": "loan", "content": "new"}));
-        ledger.add(json!({"id": "other", "content": "other"}));
+        ledger.add(json!({"id": "other", "category": "card", "content": "other"}));
         ledger.erase("old", "old");
         ledger.erase("other", "other");
 
@@ -422,6 +423,24 @@ fn only_an_erasure_within_a_minimum_is_found_even_if_the_rule_was_gone_for_a_mom
             let found = early::find(&minimums, &snapshot, &engine).await.unwrap();
             let erasures = found.get("loans").unwrap();
             assert_eq!((erasures.count, erasures.first), (1, entry));
+        }
+
+        let sources = Sources {
+            client: &ledger.client,
+            engine: &engine,
+            snapshot: &snapshot,
+            folder: ledger.folder(),
+            config: ledger.folder(),
+        };
+        for (category, is_listed) in [("loan", true), ("card", false)] {
+            let mut args = ReportArgs::default();
+            args.filter.category = Some(category.to_owned());
+            args.no_proof = true;
+            let report = Box::pin(args.report(&sources)).await.unwrap();
+            assert_eq!(
+                report.html.contains("erased within the minimum period"),
+                is_listed
+            );
         }
     });
 }

@@ -24,7 +24,7 @@ impl Console {
         }
 
         let snapshot = self.replica.snapshot()?;
-        let roles = roles(&self.replica, &snapshot).await?;
+        let roles = roles(&self.replica.client, &snapshot).await?;
         Ok(roles.holds(&caller.actor, Role::Administer, NOW))
     }
 
@@ -41,7 +41,7 @@ impl Console {
         if self.link_client.get().is_some() || self.may_administer().await? {
             return Ok(true);
         }
-        let roles = roles(&self.replica, &self.replica.snapshot()?).await?;
+        let roles = roles(&self.replica.client, &self.replica.snapshot()?).await?;
         Ok(roles.is_reserved(Role::Administer, NOW))
     }
 

@@ -660,17 +660,16 @@ fn a_violation_that_expires_is_counted_and_never_becomes_a_yes() {
     ledger.finish();
 
     let report = |scope: &Scope, shown: &[Seq]| ledger.report_after_expiry(scope, bad, shown);
-    for (scope, rating, violations) in [
-        (may.clone(), Rating::No, 1),
-        (scope("2025-05-14", "scorer"), Rating::NotEvidenced, 1),
-        (scope("2025-05-01", "Scorer"), Rating::NotEvidenced, 0),
+    for (scope, rating) in [
+        (may.clone(), Rating::No),
+        (scope("2025-05-14", "scorer"), Rating::NotEvidenced),
     ] {
         let verified = ledger.verify(&report(&scope, &[declaration, removal]));
         assert_eq!(verified.report.outcome, Outcome::Proved, "{scope}");
         assert_eq!(verified.rating, Some(rating), "{scope}");
         let expired = verified.expired.unwrap();
-        assert_eq!(expired.violations, violations, "{scope}");
-        assert_eq!(expired.possible_violations, 1 - violations, "{scope}");
+        assert_eq!(expired.violations, 1, "{scope}");
+        assert_eq!(expired.possible_violations, 0, "{scope}");
     }
 
     let page = report(&may, &[declaration, removal]).render().unwrap();
@@ -715,6 +714,7 @@ fn an_expired_case_rules_out_a_yes_only_if_it_may_belong_to_the_model() {
     };
     for (model, verdict, rating) in [
         ("other", "no", None),
+        ("Scorer", "no", Some(Rating::NotEvidenced)),
         ("", "yes", None),
         ("", "not_evidenced", Some(Rating::NotEvidenced)),
     ] {

@@ -24,11 +24,11 @@ const RETRY_TIME: Duration = Duration::from_secs(2);
 /// Where a directory is backed up. Only `Given` takes precedence over the file's `[backup]`.
 pub enum Destination {
     /// No location was ever given.
-None,
-/// The location that this start was given.
-Given(String),
-/// The location that an earlier start was given.
-Remembered(String),
+    None,
+    /// The location that this start was given.
+    Given(String),
+    /// The location that an earlier start was given.
+    Remembered(String),
     /// The reason why the remembered location is not used.
     Unusable(String),
 }
@@ -36,13 +36,13 @@ Remembered(String),
 /// What the server of a directory adds to the anchor's configuration.
 pub struct DirectoryBackup {
     /// Where to back up.
-pub destination: Destination,
+    pub destination: Destination,
     /// The operator's client configuration.
     pub client: PathBuf,
     /// Exists while something is wrong with the backup, and says what.
     pub problem_file: PathBuf,
     /// Whether a client started the server, which then makes a generation only if one is due.
-pub is_on_demand: bool,
+    pub is_on_demand: bool,
 }
 
 impl DirectoryBackup {

@@ -83,7 +83,7 @@ fn approve(ledger: &Ledger) {
     ledger.write("approvers", "risk");
     let mandate = json!({
         "requires": {"fields": ["prediction"]}, "bounds": [{"field": "prediction", "one_of": ["no"]}],
-        "authorities": [{"name": "desk", "decide": ["service"]}],
+        "authorities": [{"name": "desk", "decide": ["service"], "review": ["anna"]}],
     });
     ledger.add(json!({
         "id": "model:m/1", "kind": "model", "by": "risk", "event": "deployment_approved", "mandate": mandate,
@@ -126,7 +126,7 @@ fn a_later_violation_in_a_retracted_case_ends_the_green_overview() {
         let verdict = |answer: &str| format!("Governed?</h3>\n<p class=\"answer\">{answer}");
         user.get("/").await.expect(200, &verdict("Yes."));
 
-        // The mandate lets nobody review.
+        // The mandate lets only Anna review.
         ledger.add(json!({"id": "gone", "kind": "review", "by": "kim", "action": "confirm"}));
         ledger.seal();
         user.console.refresh().await.unwrap();
