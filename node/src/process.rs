@@ -203,8 +203,10 @@ pub fn run(config_file: &Path, exit_with_stdin: bool) -> Result<(), ProcessError
         .map_err(ProcessError::Runtime)?;
     runtime.block_on(async {
         tokio::select! {
-            ended = run_until(settings, stopped(exit_with_stdin)) => ended,
+            // SIGHUP must have its handler before the node is reachable, or it ends the process.
+            biased;
             never = reload => match never {},
+            ended = run_until(settings, stopped(exit_with_stdin)) => ended,
         }
     })
 }
