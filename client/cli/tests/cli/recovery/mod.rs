@@ -305,7 +305,16 @@ async fn a_lost_site_keeps_its_erasures_revocations_holds_witness_and_evidence()
         let feed = fs::read_to_string(root.join("ledger.jsonl")).unwrap_or_default();
         feed.contains("decision:new")
     });
-    run(root, "backup verify backup --trust policy");
+    wait_for("a verification that no generation overtakes", || {
+        let arguments = "backup verify backup --trust policy".split(' ');
+        let output = candor(root).args(arguments).output().unwrap();
+        let text = output_text(&output);
+        assert!(
+            output.status.success() || text.contains("verify it again"),
+            "{text}"
+        );
+        output.status.success()
+    });
     services.ask_console("report --case new --out report.html");
     let report = fs::read_to_string(root.join("report.html")).unwrap();
     assert!(report.contains("restored from a backup"));
