@@ -49,7 +49,8 @@ struct Company {
 }
 
 fn seeds() -> Range<u64> {
-    let text = std::env::var("CANDOR_YEAR_SEEDS").unwrap_or("0..1".to_owned());
+    // This seed's first outcomes are all negative.
+    let text = std::env::var("CANDOR_YEAR_SEEDS").unwrap_or("50..51".to_owned());
     let (first, end) = text.split_once("..").unwrap();
     first.parse().unwrap()..end.parse().unwrap()
 }

@@ -162,7 +162,21 @@ impl Analysis {
             }
         }
 
-        let truths = census.classes.keys().filter_map(|class| class.truth);
+        // The first outcomes may all be `false`, which is no sign of a typing error.
+        let negative: BTreeSet<_> = TRUE_WORDS
+            .iter()
+            .filter(|(word, _)| positive_truth.contains(&label_key(word)))
+            .map(|(_, opposite)| label_key(opposite))
+            .filter(|key| !positive_truth.contains(key))
+            .collect();
+        let truths: BTreeSet<_> = census
+            .classes
+            .keys()
+            .filter_map(|class| class.truth)
+            .collect();
+        let truths = truths
+            .into_iter()
+            .filter(|truth| !negative.contains(&label_key(census.names.get(*truth))));
         Ok(Positives {
             predictions: positive_labels("prediction", &positive, predictions(), &census.names)?,
             truths: positive_labels("true result", &positive_truth, truths, &census.names)?,
