@@ -91,6 +91,8 @@ pub(super) struct Receipts {
     sent: HashSet<String>,
     /// The sender whose turn it is, and its end.
     turn: Option<(String, Micros)>,
+    /// Whether this console's last receipt arrived during another's turn.
+    was_too_late: bool,
     /// The messages that this console has sent, and that no receipt lists yet.
     unrecorded: Vec<String>,
     paused_until: Instant,
@@ -185,6 +187,7 @@ impl Receipts {
             examined: 0,
             sent: HashSet::new(),
             turn: None,
+            was_too_late: false,
             unrecorded: Vec::new(),
             paused_until: Instant::now(),
         }
@@ -201,7 +204,11 @@ impl Receipts {
 
             let is_fresh = *time <= Micros(receipt.written).plus_millis(TURN_MS);
             let holder = self.holder(*time);
-            if is_fresh && holder.is_none_or(|holder| holder == receipt.sender) {
+            let is_free = holder.is_none_or(|holder| holder == receipt.sender);
+            if receipt.sender == self.sender {
+                self.was_too_late = !is_free;
+            }
+            if is_fresh && is_free {
                 let turn = (receipt.sender.clone(), time.plus_millis(TURN_MS));
                 self.turn = receipt.holds.then_some(turn);
             }
@@ -286,7 +293,8 @@ impl Receipts {
         } else {
             self.holder(now()).is_none()
         };
-        if !is_as_asked && !self.is_turn_of_another() {
+        // The other console may have finished its turn already.
+        if !is_as_asked && !self.was_too_late && !self.is_turn_of_another() {
             bail!("the console's clock differs from the ledger's by minutes");
         }
         Ok(())
