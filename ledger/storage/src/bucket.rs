@@ -122,6 +122,16 @@ struct ErrorBody {
     code: String,
 }
 
+/// The store has no call that lists versions. Cloudflare R2 keeps none, but gives uploads an ID.
+#[derive(Debug)]
+pub(crate) struct NoVersionList;
+
+impl std::fmt::Display for NoVersionList {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("the store cannot list object versions (NotImplemented)")
+    }
+}
+
 impl Bucket {
     /// Opens `s3://bucket/prefix`. With `checksums`, each upload carries a SHA-256 checksum, which
     /// buckets with Object Lock demand. For a store that rejects it, set
@@ -267,6 +277,7 @@ impl Bucket {
 
             let page: VersionPage = match self.query(&query).await? {
                 Ok(page) => page,
+                Err(ErrorBody { code }) if code == "NotImplemented" => bail!(NoVersionList),
                 Err(ErrorBody { code }) => bail!(
                     "cannot list the object versions ({code}): check the bucket's name and the \
                      permission `s3:ListBucketVersions`"

@@ -12,7 +12,7 @@ use object_store::prefix::PrefixStore;
 use object_store::{ClientConfigKey, ObjectStore, ObjectStoreExt as _, RetryConfig};
 
 use crate::azure::{self, Container};
-use crate::bucket::{Bucket, Lock, NO_VERSION, TRANSFER_TIMEOUT, Version, Visitor};
+use crate::bucket::{Bucket, Lock, NO_VERSION, NoVersionList, TRANSFER_TIMEOUT, Version, Visitor};
 
 /// A prefix in a bucket or container.
 #[derive(Clone, Debug)]
@@ -109,6 +109,7 @@ impl Remote {
                 return store.remove_all_but_last(&versions, newest).await;
             }
             Ok(_) => "the bucket has versions, but lists none of this object".to_owned(),
+            Err(error) if error.is::<NoVersionList>() => return Ok(None),
             Err(error) => format!("{error:#}"),
         };
 

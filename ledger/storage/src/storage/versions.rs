@@ -16,7 +16,10 @@ use bytes::Bytes;
 
 use super::{Kind, Storage};
 #[cfg(feature = "s3")]
-use crate::{bucket::NO_VERSION, remote::Versioned};
+use crate::{
+    bucket::{NO_VERSION, NoVersionList},
+    remote::Versioned,
+};
 
 /// An empty file, whose fate shows whether a bucket keeps what is deleted.
 #[cfg(feature = "s3")]
@@ -41,8 +44,10 @@ impl Storage {
         #[cfg(feature = "s3")]
         if let Some(store) = self.versioned() {
             let mut visit = |version: crate::Version| version.len.is_none() || visit(version.name);
-            store.visit(&format!("{folder}/"), &mut visit).await?;
-            return Ok(true);
+            return match store.visit(&format!("{folder}/"), &mut visit).await {
+                Err(error) if error.is::<NoVersionList>() => Ok(false),
+                listed => listed.map(|()| true),
+            };
         }
         Ok(false)
     }
@@ -93,6 +98,9 @@ impl Storage {
                         return Ok(refusal.unwrap_or_else(|error| Some(format!("{error:#}"))));
                     }
                 }
+                Err(error) if error.is::<NoVersionList>() => {
+                    return self.remove_only_version(file).await;
+                }
                 // A bucket that never had versioning need not permit the list. In any other the
                 // file stays, so that its version is seen again.
                 Err(error) => {
@@ -113,6 +121,20 @@ impl Storage {
         }
 
         self.remove(file).await.map(|()| None)
+    }
+
+    /// Replaces a file, and removes its older versions. Returns the reason if the bucket keeps one.
+    #[doc(hidden)]
+    pub async fn overwrite(&self, file: &str, bytes: Bytes) -> anyhow::Result<Option<String>> {
+        self.write(file, bytes.clone()).await?;
+
+        #[cfg(feature = "s3")]
+        if let Kind::Bucket(remote) = &self.kind
+            && (remote.versioned().is_some() || self.keeps_deleted_versions().await?)
+        {
+            return remote.remove_old_versions(file, &bytes).await;
+        }
+        Ok(None)
     }
 
     /// Returns for how long a file is still locked, or `None` if it has no lock.
@@ -197,6 +219,24 @@ impl Storage {
             }
         }
         Ok(None)
+    }
+
+    /// Removes a file from a store that lists no versions, and checks that it has kept none.
+    async fn remove_only_version(&self, file: &str) -> anyhow::Result<Option<String>> {
+        let version = self.get(file).await?.and_then(|found| found.meta.version);
+        self.remove(file).await?;
+        if version.is_none() {
+            return Ok(None);
+        }
+
+        let options = object_store::GetOptions::new().with_version(version);
+        match self.store.get_opts(&file.into(), options).await {
+            Ok(_) => Ok(Some(
+                "the store keeps deleted versions, and cannot list them".to_owned(),
+            )),
+            Err(error) if super::is_unsupported(&error) => Ok(None),
+            Err(error) => Err(self.failure("look for old versions of", file, error)),
+        }
     }
 
     /// Deletes an empty object, and looks for its version. Google numbers the objects of every
