@@ -124,7 +124,9 @@ pub enum Recording {
 
 impl RouteSettings {
     pub(crate) fn ttl(&self) -> Duration {
-        Duration::from_secs(self.ttl_s)
+        // The ledger refuses a longer time, and the route would then cache nothing.
+        let longest = Duration::from_millis(candor_ledger::entry::Params::RECOMMENDED.ttl_ms_max);
+        Duration::from_secs(self.ttl_s).min(longest)
     }
 
     pub(crate) fn cache_lookup_timeout(&self) -> Duration {
