@@ -91,7 +91,7 @@ pub enum SubmitError {
     #[error("no majority of the members agrees with the leader's clock")]
     ClockUnsure,
     /// The leader's clock made a large step that no operator has accepted.
-    #[error("the leader's clock made a large step: run `candor cluster status` for details")]
+    #[error("the server's clock made a large step: run `candor cluster status` for details")]
     ClockStepped,
     /// This leader cannot reach enough members to commit.
     #[error(
@@ -112,10 +112,10 @@ pub enum SubmitError {
     #[error("the queue is full")]
     QueueFull,
     /// This leader's disk is nearly full.
-    #[error("the leader's disk is nearly full: nothing is recorded until space is freed")]
+    #[error("the ledger's disk is nearly full: no new data is recorded until space is freed")]
     StorageFull,
     /// A write to this leader's disk has stalled.
-    #[error("the leader's disk has stalled: nothing is recorded until the write completes")]
+    #[error("the ledger's disk has stalled: nothing is recorded until the write completes")]
     StorageSlow,
     /// The node is stopping.
     #[error("the node is stopping")]

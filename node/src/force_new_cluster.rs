@@ -11,7 +11,7 @@ use candor_ledger::rules::{self, LogState, ViewError};
 use crate::cluster::archiver;
 use crate::cluster::identity::{Identity, IdentityError};
 use crate::cluster::keys::store::ConfiguredSecrets;
-use crate::cluster::keys::{Keys, KeysError};
+use crate::cluster::keys::{COSIGNER_KEY_PATH, Keys, KeysError};
 use crate::cluster::monitors::recovery::RemovedMembers;
 use crate::cluster::peers::address_text;
 use crate::cluster::restore::UnfinishedRestore;
@@ -150,6 +150,13 @@ impl<E: Env> Survivor<E> {
         self.last.map_or((0, 0), |last| (last.term, last.index))
     }
 
+    /// Closes the directory, and returns the highest ID that a node of its ledger has had.
+    #[doc(hidden)]
+    pub async fn into_node_max(self) -> NodeId {
+        self.wal.close().await;
+        self.log.node_max
+    }
+
     /// Returns the members that will be removed.
     pub fn others(&self) -> Vec<NodeId> {
         let members = self.log.members.iter().map(|member| member.node);
@@ -164,7 +171,10 @@ impl<E: Env> Survivor<E> {
         let node = self.node;
         let node_max = self.log.node_max;
         let member = self.log.members.iter().find(|member| member.node == node);
-        if member.is_none() && node <= node_max {
+        // A restored directory must not get a member's identity, or it could never take another.
+        let is_restored = UnfinishedRestore::find(self.env.disk())?.is_some();
+        let lacks_key = is_restored && self.env.disk().stat(COSIGNER_KEY_PATH)?.is_none();
+        if (member.is_none() || lacks_key) && node <= node_max {
             return Err(ForceNewClusterError::UsedNumber { node, node_max });
         }
 

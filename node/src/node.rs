@@ -8,7 +8,7 @@ use candor_proto::tls::{Tls, TlsError};
 use tokio::sync::{mpsc, watch};
 
 use crate::api::directory::LocalDirectory;
-use crate::api::grpc::{Api, NewSubjects, TokenFiles};
+use crate::api::grpc::{Api, NewSubjects, SealWatch, TokenFiles};
 use crate::api::rates::RateLimiter;
 use crate::api::serve::{Listeners, observe, serve, wait_for_stop};
 use crate::api::tokens::Tokens;
@@ -55,6 +55,7 @@ use crate::data::state::{self, StateError};
 use crate::data::storage::StorageHealth;
 use crate::data::store::{Ledger, Marker, MarkerWriter, Repairer, StoreError, make_compact_if_new};
 use crate::data::wal::{self, Recovered, Wal, WalError};
+use crate::env::gate::WriteGate;
 use crate::env::{Disk, Env, Task};
 
 // Old names, kept for compatibility.
@@ -232,15 +233,22 @@ async fn run_once<E: Env>(
 
     let api = running.serve(tokens).await?;
     let exit_reason = running.wait_for_exit(stop).await;
-    if running.config.access.trail {
+    let gate = api.cluster.env.gate();
+    let may_write = gate.is_none_or(WriteGate::is_open);
+    if running.config.access.trail && may_write {
         api.flush_trail(api.cluster.env.monotonic() + FLUSH_TIMEOUT)
             .await;
     }
 
     // The whole cluster may be stopping, and its files are then audited as they are.
     if matches!(exit_reason, Ok(ExitReason::Stopped)) {
-        api.seal_newest(api.cluster.env.monotonic() + FLUSH_TIMEOUT)
-            .await;
+        if may_write {
+            api.seal_newest(api.cluster.env.monotonic() + FLUSH_TIMEOUT)
+                .await;
+        }
+        if gate.is_some() {
+            snapshot::purge::shorten(&api.cluster).await;
+        }
     }
 
     drop(api);
@@ -321,7 +329,12 @@ async fn recover<E: Env>(
     tracing::info!(%node, sealed = %marker.sealed, state = %claim, ?origin, "ledger opened");
 
     let applied = marker.last_applied.map(|at| at.index);
-    let (wal, mut recovered) = Wal::open_after(env, "raft", wal::Limits::default(), applied)?;
+    let mut log_limits = wal::Limits::default();
+    if env.gate().is_some() {
+        // Only whole segments are purged.
+        log_limits.segment_bytes = log_limits.segment_bytes.min(config.raft.purge_bytes);
+    }
+    let (wal, mut recovered) = Wal::open_after(env, "raft", log_limits, applied)?;
     if let Some(torn) = &recovered.torn {
         tracing::info!(?torn, "truncated the unacknowledged tail of the Raft log");
     }
@@ -646,6 +659,7 @@ impl<E: Env> RunningNode<E> {
             new_subjects: NewSubjects::default(),
             trail: Trail::default(),
             token_files: TokenFiles::default(),
+            seal_watch: SealWatch::default(),
             readiness: self.readiness.clone(),
             started: env.monotonic(),
             archive_after_s: self.config.archive.after_s,

@@ -18,6 +18,7 @@ use crate::api::tokens::{Tokens, TokensError};
 use crate::cluster::keys::store::ConfiguredSecrets;
 use crate::cluster::keys::{self, KeysError, encrypted};
 use crate::config::{Config, ConfigError, KeysInMemory, KeysSection, LogFormat};
+use crate::env::gate::WriteGate;
 use crate::env::probe::{get, local_address};
 use crate::env::process::{
     on_file_change, on_hangup, read_bytes, read_secret_bytes, read_secret_text, read_text, stopped,
@@ -217,6 +218,16 @@ pub async fn run_until(
     settings: Settings,
     stop: impl Future<Output = ()> + Send,
 ) -> Result<(), ProcessError> {
+    run_behind(None, settings, stop).await
+}
+
+/// Like [`run_until`]. With a gate, the node writes only while that is open.
+#[doc(hidden)]
+pub async fn run_behind(
+    gate: Option<WriteGate>,
+    settings: Settings,
+    stop: impl Future<Output = ()> + Send,
+) -> Result<(), ProcessError> {
     let Settings {
         config,
         tokens,
@@ -257,7 +268,7 @@ pub async fn run_until(
     let path = tokens_file.with_file_name(simulated_clock::FILE);
     let clock = SimulatedClock::open(&path, origin);
     let clock = clock.map_err(|source| ProcessError::Folder { path, source })?;
-    let env = env.with_simulated_clock(clock);
+    let env = env.with_simulated_clock(clock).with_gate(gate);
 
     let running = crate::node::run_with_secrets(env, config, &secrets, tokens, stop, |_| {});
     tokio::select! {

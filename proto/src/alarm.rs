@@ -66,6 +66,8 @@ alarm_codes! {
     MemberUnreachable = "MEMBER_UNREACHABLE";
     /// The node is not part of a cluster yet.
     NotInitialized = "NOT_INITIALIZED";
+    /// Entries have waited for a checkpoint for much longer than they should.
+    NotSealing = "NOT_SEALING";
     /// Nothing has been sealed yet, or since a single-node recovery.
     NoCheckpoint = "NO_CHECKPOINT";
     /// The node knows no leader.

@@ -153,8 +153,14 @@ async fn join(
     joining
         .prepare_genesis(leader_identity.genesis.to_vec())
         .await?;
-    if !is_member(&leader.status().await?.members, node) {
-        leader.add_node(identity).await?;
+    // A learner is in the ledger only once seals do not have to wait for it.
+    let mut cosigners = leader.status().await?.members;
+    cosigners.retain(|member| member.cosigner);
+    if !is_member(&cosigners, node) {
+        ensure!(
+            leader.add_node(identity).await? > 0,
+            "the node has not caught up yet"
+        );
     }
 
     if role == JoinRole::Voter {

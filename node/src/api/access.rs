@@ -84,7 +84,7 @@ pub const CALLS: [(&str, &[Right]); 60] = [
     (
         "/candor.cluster.v1.ClusterService/get_policy",
         &[
-            Operate, Read, Append, Write, Audit, AuditAll, Anchor, Entries,
+            Operate, Read, Append, Write, Audit, AuditAll, Backup, Anchor, Entries,
         ],
     ),
     (

@@ -37,6 +37,14 @@ pub(super) fn bulk_read(call: &str, principal: &Principal) -> Option<&'static st
     }
 }
 
+/// Returns whether followers make this call also when no tenant has recorded anything.
+pub(super) fn is_polled(call: &str) -> bool {
+    matches!(
+        short_name(call),
+        "list_range" | "list_entries" | "list_checkpoints"
+    )
+}
+
 fn short_name(call: &str) -> &str {
     call.trim_end_matches('/')
         .rsplit('/')

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use candor_ledger::canonical::Value;
-use candor_ledger::entry::{Genesis, Member, MemberChange, Params, ParamsChange, RulesChange};
+use candor_ledger::entry::{Genesis, MemberChange, Params, ParamsChange, RulesChange};
 use candor_ledger::ids::{NodeId, Seq};
 use candor_ledger::rules::{
     self, Admin, Change, Item, LogState, Outcome, RULES_NEWEST, RULES_V1, Stamp, ViewError,
@@ -45,8 +45,6 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 const SETTLE_RETRIES: u32 = 3;
 /// How long a request waits for a new leader to apply the entries of earlier terms.
 const LEADER_READY_TIMEOUT: Duration = Duration::from_secs(1);
-/// A learner may be promoted when it lacks at most this many log entries.
-const PROMOTE_LAG_MAX: u64 = 64;
 
 /// A node's view of the cluster, shared by its servers and background tasks.
 pub struct Cluster<E: Env> {
@@ -249,46 +247,6 @@ impl<E: Env> Cluster<E> {
         }
     }
 
-    /// Adds a node as a learner whose cosignatures count once the ledger has recorded it.
-    ///
-    /// # Errors
-    /// `MEMBERSHIP_REFUSED`, or any submission error.
-    pub async fn add(&self, actor: &str, member: NewMember) -> Result<Option<Seq>, ApiError> {
-        let seq = self.join(actor, &member).await?;
-        self.consensus
-            .add_learner(member.node.0, peer(&member))
-            .await
-            .map_err(|error| self.change_error(&error))?;
-        Ok(seq)
-    }
-
-    /// Records a new member in the ledger, unless it is already there.
-    pub(super) async fn join(
-        &self,
-        actor: &str,
-        member: &NewMember,
-    ) -> Result<Option<Seq>, ApiError> {
-        self.require_leader()?;
-        let joining = Member {
-            node: member.node,
-            cosigner: member.cosigner,
-        };
-        if let Some(log) = rules::log(&*self.ledger.state.read())?
-            && joining.node <= log.node_max
-            && !log.members.contains(&joining)
-        {
-            let message = format!(
-                "node ID {} has been used before and cannot be reused: start the new node \
-                     with an empty data directory and an ID above {}",
-                joining.node, log.node_max
-            );
-            return Err(ApiError::new(ErrorCode::MembershipRefused, message));
-        }
-
-        self.record_member_change(actor, MemberChange::Join(joining))
-            .await
-    }
-
     /// Changes a member's addresses. The handshake rejects any other node at the new address.
     ///
     /// # Errors
@@ -317,41 +275,6 @@ impl<E: Env> Cluster<E> {
         Ok(())
     }
 
-    /// Promotes a learner that has caught up to a voter.
-    ///
-    /// # Errors
-    /// `MEMBERSHIP_REFUSED` while it lags.
-    pub async fn promote(&self, node: u64) -> Result<BTreeSet<u64>, ApiError> {
-        self.require_leader()?;
-        let status = self.consensus.status();
-        let Some(peer) = status.peers.get(&node) else {
-            return Err(unknown_node_error(node));
-        };
-
-        let matched = peer.matched.map_or(0, |at| at.index);
-        let lag = status.last_log.unwrap_or(0).saturating_sub(matched);
-        // After a restore the log is short however large the ledger is. A voter that still needs a
-        // snapshot would stop the commits that produce one.
-        if peer.matched.is_none() || lag > PROMOTE_LAG_MAX {
-            if self.log.shelf.newest_manifest().is_none() {
-                // A snapshot needs both markers past it, which takes an idle cluster minutes.
-                let reply = oneshot::channel().0;
-                drop(self.log.markers.try_send(MarkerRequest::Again { reply }));
-            }
-
-            let message = format!(
-                "node {node} is still {lag} log entries behind: retry when it has caught up"
-            );
-            return Err(ApiError::new(ErrorCode::MembershipRefused, message).with("lag", lag));
-        }
-
-        self.consensus
-            .promote(BTreeSet::from([node]))
-            .await
-            .map_err(|error| self.change_error(&error))?;
-        Ok(self.consensus.status().voters)
-    }
-
     /// Permanently removes a node, first from Raft and then from the ledger.
     ///
     /// # Errors
@@ -376,6 +299,11 @@ impl<E: Env> Cluster<E> {
             // A repeated removal continues with the ledger change.
             Ok(_) | Err(ChangeError::UnknownMember(_)) => {}
             Err(error) => return Err(self.change_error(&error)),
+        }
+
+        // A learner that never caught up may not be in the ledger.
+        if !self.was_assigned(NodeId(node))? {
+            return Ok((None, self.consensus.status().voters));
         }
 
         let seq = self
@@ -667,13 +595,13 @@ impl<E: Env> Cluster<E> {
     }
 
     /// Checks whether this node ID has ever been assigned.
-    fn was_assigned(&self, node: NodeId) -> Result<bool, ViewError> {
+    pub(super) fn was_assigned(&self, node: NodeId) -> Result<bool, ViewError> {
         let log = rules::log(&*self.ledger.state.read())?;
         Ok(log.is_none_or(|log| node <= log.node_max))
     }
 
     /// Records a membership change in the ledger. Returns `None` if it was already in effect.
-    async fn record_member_change(
+    pub(super) async fn record_member_change(
         &self,
         actor: &str,
         change: MemberChange,
@@ -759,7 +687,7 @@ impl<E: Env> Cluster<E> {
         self.require_leader()
     }
 
-    fn change_error(&self, cause: &ChangeError) -> ApiError {
+    pub(super) fn change_error(&self, cause: &ChangeError) -> ApiError {
         match cause {
             ChangeError::NotLeader { .. } => match self.require_leader() {
                 Err(error) => error,
@@ -773,7 +701,7 @@ impl<E: Env> Cluster<E> {
     }
 }
 
-fn unknown_node_error(node: u64) -> ApiError {
+pub(super) fn unknown_node_error(node: u64) -> ApiError {
     let message = format!("this cluster has no node {node}");
     ApiError::new(ErrorCode::MembershipRefused, message)
 }
@@ -782,7 +710,7 @@ fn is_member_of(log: &LogState, node: NodeId) -> bool {
     log.members.iter().any(|member| member.node == node)
 }
 
-fn peer(member: &NewMember) -> Peer {
+pub(super) fn peer(member: &NewMember) -> Peer {
     Peer {
         address: address_text(&member.peer_address, &member.client_address),
     }

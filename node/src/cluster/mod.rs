@@ -10,6 +10,7 @@ pub mod genesis;
 mod holds;
 pub mod identity;
 pub mod invitation;
+mod joining;
 pub mod keys;
 pub mod members;
 pub mod monitors;

@@ -156,7 +156,7 @@ async fn release<E: Env>(cluster: &Cluster<E>) {
 }
 
 /// Brings the older marker up to the newer one, for which an idle cluster takes a minute.
-async fn rewrite_markers<E: Env>(cluster: &Cluster<E>) {
+pub(super) async fn rewrite_markers<E: Env>(cluster: &Cluster<E>) {
     // Without a reply, the node is stopping or has postponed its markers.
     let (reply, written) = oneshot::channel();
     let request = MarkerRequest::Again { reply };

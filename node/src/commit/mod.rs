@@ -8,6 +8,7 @@ pub mod clock;
 pub mod clock_step;
 pub mod command;
 pub mod consensus;
+pub(crate) mod duties;
 mod expiry;
 pub(crate) mod keyring;
 pub mod manifest;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use candor_ledger::entry::Genesis;
+use candor_ledger::entry::{Genesis, reserved};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::{Item, Operation, RULES_V1, Stamp};
 use candor_ledger::time::Micros;
@@ -20,16 +20,20 @@ use crate::commit::applied::{Applied, ApplyStatus, ItemApplied};
 use crate::commit::clock::ClockView;
 use crate::commit::command::{Batch, BatchItem, Command};
 use crate::commit::consensus::{Leadership, ProposeError};
+use crate::commit::duties::adds_data;
 use crate::commit::precondition::{Precondition, Refusal};
 use crate::commit::seal_group::SealGroup;
 use crate::config::{LimitsSection, SealingSection};
-use crate::data::storage::{DiskSpeed, StorageHealth};
+use crate::data::storage::{DiskSpace, DiskSpeed, StorageHealth};
 use crate::data::store::{Damage, ledger_damage};
 use crate::env::Env;
+use crate::env::gate::{self, WriteGate};
 use crate::error::{ApiError, SubmitError};
 
 /// The minimum interval between ticks, which advance ledger time and process expiries.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// The age up to which the last seal of an idle directory passes for the present.
+pub(crate) const FRESH_MS: u64 = 30_000;
 /// The queue memory charged per operation in addition to its value: request, names and channels.
 const OPERATION_BYTES: u64 = 1_024;
 
@@ -40,6 +44,7 @@ pub struct Proposer {
     bytes: Arc<Semaphore>,
     /// The newest entry whose checkpoint a call has waited for.
     wanted: watch::Sender<Option<Seq>>,
+    gate: WriteGate,
 }
 
 /// What the caller of an operation waits for.
@@ -102,6 +107,11 @@ impl Proposer {
         self.submit(Item::Tick, None).await.map(drop)
     }
 
+    /// Like [`Self::request_seal`], without waiting at all. A queue that is full leads to a seal too.
+    pub(crate) fn queue_seal(&self) {
+        drop(self.queue(Item::Tick, None));
+    }
+
     /// Queues an operation that is proposed only if its precondition is met.
     pub(crate) fn queue_if(
         &self,
@@ -120,6 +130,7 @@ impl Proposer {
         precondition: Option<(Precondition, Refusal)>,
         waits_for: WaitsFor,
     ) -> Result<Pending, SubmitError> {
+        let is_write = !matches!(item, Item::Tick);
         let (precondition, refusal) = precondition.unzip();
         let size = value.as_ref().map_or(0, Bytes::len);
         let cost = OPERATION_BYTES.saturating_add(u64::try_from(size).unwrap_or(u64::MAX));
@@ -142,6 +153,9 @@ impl Proposer {
                 mpsc::error::TrySendError::Full(_) => SubmitError::QueueFull,
                 mpsc::error::TrySendError::Closed(_) => SubmitError::Stopping,
             })?;
+        if is_write {
+            self.gate.wake();
+        }
         Ok(Pending { response, refusal })
     }
 
@@ -228,8 +242,16 @@ pub fn proposer<E: Env, P: Propose>(
     let bytes = Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
     let (wanted, wanted_rx) = watch::channel(None);
 
+    let gate = env.gate().cloned().unwrap_or_else(|| {
+        let always_open = WriteGate::default();
+        always_open.open();
+        always_open
+    });
+
     let now = env.monotonic();
     let task = ProposerTask {
+        gate: gate.subscribe(),
+        is_open: false,
         checked_wall: env.wall(),
         env,
         consensus,
@@ -248,6 +270,7 @@ pub fn proposer<E: Env, P: Propose>(
         queue,
         bytes,
         wanted,
+        gate,
     };
     (handle, task.run())
 }
@@ -262,6 +285,9 @@ struct ProposerTask<E, P> {
     limits: LimitsSection,
     queue: mpsc::Receiver<QueuedOperation>,
     wanted: watch::Receiver<Option<Seq>>,
+    gate: watch::Receiver<gate::State>,
+    /// Whether this node leads, and its gate is open.
+    is_open: bool,
     /// Operations that were dequeued but could not join the last command. They start the next one.
     carried_over: VecDeque<QueuedOperation>,
     /// Whether the last batch had preconditions, so that no other may be in flight beside it.
@@ -295,17 +321,18 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
         loop {
             self.follow_leadership();
             self.follow_seals();
+            self.follow_gate();
 
             let now = self.env.monotonic();
-            let can_propose =
-                self.term.is_some() && in_flight.len() < self.limits.commands_in_flight;
+            let can_propose = self.is_open && in_flight.len() < self.limits.commands_in_flight;
             if can_propose && let Some(command) = self.due_internal_batch(now) {
                 in_flight.push(self.propose_batch(command, Vec::new()));
                 continue;
             }
 
             // A node that must reject operations dequeues them at once, so that they fail fast.
-            let must_reject = self.term.is_none() || self.storage_error().is_some();
+            let has_no_room = self.storage_error().is_some() && !self.is_in_reserve();
+            let must_reject = self.term.is_none() || has_no_room || self.is_closed();
             let may_overlap = in_flight.is_empty() || !self.needs_empty_pipeline();
             let may_dequeue = must_reject || (can_propose && may_overlap && !self.is_blocked());
             let wake = self.next_wake(now);
@@ -323,6 +350,7 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
                 Ok(()) = self.inputs.damages.changed() => {}
                 Ok(()) = self.inputs.readiness.storage.changed() => {}
                 Ok(()) = self.inputs.genesis.changed() => {}
+                Ok(()) = self.gate.changed() => {}
                 Ok(()) = self.wanted.changed(), if self.group.awaits_nothing() => {}
                 changed = self.inputs.readiness.stopping.changed() => {
                     if changed.is_err() || *self.inputs.readiness.stopping.borrow() { break; }
@@ -371,6 +399,29 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
         }
     }
 
+    /// Passes a wish to write on to the server, once this node has applied its whole log.
+    fn follow_gate(&mut self) {
+        let is_leader = self.term.is_some();
+        let Some(gate) = self.env.gate() else {
+            self.is_open = is_leader;
+            return;
+        };
+        if is_leader {
+            gate.change(&gate::State::Woken, gate::State::Asking);
+        }
+
+        let was_open = std::mem::replace(&mut self.is_open, is_leader && gate.is_open());
+        // The time until the next idle seal counts from the start, and not from the last seal.
+        let sealed = self.inputs.applying.borrow().sealed_time;
+        if self.is_open && !was_open && sealed.plus_millis(FRESH_MS) < self.env.wall() {
+            self.group.request();
+        }
+    }
+
+    fn is_closed(&self) -> bool {
+        *self.gate.borrow() >= gate::State::Closed
+    }
+
     /// Tells the group whether a call waits for it, and whether the pending seal has its
     /// checkpoint.
     fn follow_seals(&mut self) {
@@ -417,6 +468,12 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
             DiskSpeed::Stalled => SubmitError::StorageSlow,
             DiskSpeed::Prompt | DiskSpeed::Slow => SubmitError::StorageFull,
         })
+    }
+
+    /// Returns whether the disk has room only for what [`may_use_reserve`].
+    fn is_in_reserve(&self) -> bool {
+        let storage = *self.inputs.readiness.storage.borrow();
+        storage.room == DiskSpace::Low && storage.pace < DiskSpeed::Stalled
     }
 
     /// Returns the reason why commands cannot be timestamped. The clock is blamed only if a
@@ -520,9 +577,19 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
             });
         }
 
+        if self.is_closed() {
+            return Some(SubmitError::Stopping);
+        }
+
         let is_clock_sure = self.check_clock();
-        if let Some(error) = self.storage_error() {
+        if let Some(error) = self.storage_error()
+            && !self.is_in_reserve()
+        {
             return Some(error);
+        }
+        // The operation was dequeued for a refusal whose cause has passed since.
+        if !self.is_open {
+            return Some(SubmitError::QueueFull);
         }
         if !is_clock_sure {
             return Some(self.clock_error());
@@ -544,6 +611,7 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
         let batch_limit = self.batch_limit();
         let mut following = Some(first);
         let mut deferred = VecDeque::new();
+        let is_in_reserve = self.is_in_reserve();
         self.is_exclusive = false;
 
         // A precondition is checked against the applied state, so no operation that could change
@@ -562,7 +630,9 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
                 self.is_exclusive = true;
             }
 
-            if is_conditional && !may_check {
+            if is_in_reserve && !may_use_reserve(&operation.item.item) {
+                let _ = operation.reply.send(Err(SubmitError::StorageFull));
+            } else if is_conditional && !may_check {
                 // Later operations overtake it, so that it does not break up their batch.
                 deferred.push_back(operation);
             } else if operation.precondition.is_none_or(Precondition::passes) {
@@ -715,6 +785,18 @@ impl WaitsFor {
             Item::Admin(_) => Self::Seal,
             Item::Genesis(_) | Item::Tick => Self::Commit,
         }
+    }
+}
+
+/// Erasure and expiry free space, so a nearly full disk must not refuse them. An expiry also needs
+/// the anchor's records, and seals.
+fn may_use_reserve(item: &Item) -> bool {
+    match item {
+        Item::Client(request) => {
+            request.tenant == reserved::TENANT || !adds_data(&request.operation)
+        }
+        Item::Tick => true,
+        Item::Admin(_) | Item::Genesis(_) => false,
     }
 }
 

@@ -15,6 +15,8 @@
     reason = "this module wraps the calls that .clippy.toml bans elsewhere"
 )]
 
+#[doc(hidden)]
+pub mod gate;
 mod objects;
 #[doc(hidden)]
 pub mod offline;
@@ -65,6 +67,12 @@ pub trait Env: Clone + Send + Sync + 'static {
     #[doc(hidden)]
     fn system_wall(&self) -> Micros {
         self.wall()
+    }
+
+    /// Returns the gate, if the node belongs to the server of a ledger's directory.
+    #[doc(hidden)]
+    fn gate(&self) -> Option<&gate::WriteGate> {
+        None
     }
 
     /// Reads the monotonic clock.

@@ -5,6 +5,7 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
+use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,6 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use candor_ledger::time::Micros;
 
+use super::gate::WriteGate;
 use super::simulated_clock::SimulatedClock;
 use super::{
     DirEntry, Disk, DiskFile, Env, Listener, OpenMode, Stat, SyncCounts, Task, parts, split,
@@ -27,6 +29,8 @@ use super::{
 pub struct RealEnv {
     disk: RealDisk,
     simulated_clock: Option<Arc<SimulatedClock>>,
+    /// The released type is unwind-safe, and a panic cannot leave a gate between two states.
+    gate: Option<Arc<AssertUnwindSafe<WriteGate>>>,
 }
 
 impl RealEnv {
@@ -38,7 +42,13 @@ impl RealEnv {
         Ok(Self {
             disk: RealDisk::open(root)?,
             simulated_clock: None,
+            gate: None,
         })
+    }
+
+    pub(crate) fn with_gate(mut self, gate: Option<WriteGate>) -> Self {
+        self.gate = gate.map(AssertUnwindSafe).map(Arc::new);
+        self
     }
 
     pub(crate) fn with_simulated_clock(mut self, clock: Option<SimulatedClock>) -> Self {
@@ -55,6 +65,10 @@ impl Env for RealEnv {
     fn wall(&self) -> Micros {
         let lag = self.simulated_clock.as_ref().map_or(0, |clock| clock.lag());
         Micros(self.system_wall().0.saturating_sub(lag))
+    }
+
+    fn gate(&self) -> Option<&WriteGate> {
+        self.gate.as_ref().map(|gate| &gate.0)
     }
 
     fn system_wall(&self) -> Micros {

@@ -21,6 +21,7 @@ use crate::api::token_changes;
 use crate::api::tokens::token_id;
 use crate::cluster::events::{self, Event};
 use crate::env::Env;
+use crate::env::gate::State;
 use crate::error::{ApiError, ErrorCode};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,10 +33,37 @@ impl<E: Env> Api<E> {
     /// Records token changes and request summaries until the node stops. If the trail is disabled,
     /// they appear only in the log output.
     pub(crate) async fn run_trail(&self, is_enabled: bool) {
+        let record = async {
+            let Some(gate) = self.cluster.env.gate() else {
+                return self.record_trail(is_enabled).await;
+            };
+
+            // Looking is not writing: the reads of a ledger at rest are recorded only if it wakes.
+            gate.wait_for(|state| matches!(state, State::Open | State::Closing))
+                .await;
+            tokio::select! {
+                            () = self.record_trail(is_enabled) => {}
+                            () = gate.wait_for(|state| *state != State::Open) => {}
+            }
+            self.finish_writing(is_enabled).await;
+            gate.change(&State::Closing, State::Closed);
+        };
+
         tokio::select! {
-            () = self.record_trail(is_enabled) => {}
+            () = Box::pin(record) => {}
             () = wait_for_stop(self.readiness.stopping.clone()) => {}
         }
+    }
+
+    async fn finish_writing(&self, has_trail: bool) {
+        let env = &self.cluster.env;
+        if has_trail {
+            self.flush_trail(env.monotonic() + RECORD_TIMEOUT).await;
+        }
+
+        let newest = self.ledger.applying.borrow().size.last();
+        self.wait_for_seal(newest, None, env.monotonic() + RECORD_TIMEOUT)
+            .await;
     }
 
     async fn record_trail(&self, is_enabled: bool) {

@@ -135,6 +135,10 @@ impl<E: Env> Api<E> {
     /// Resolves the moment after the last entry that is not later than `time`. The newest entry's
     /// time and later times are rejected, because another entry could still get such a timestamp.
     async fn moment_at_time(&self, call: &Call, time: Micros) -> Result<Moment, ApiError> {
+        if time < self.cluster.env.wall() {
+            self.seal_since(Micros(time.0 + 1), call.deadline).await?;
+        }
+
         let (present, newest) = {
             let applied = self.ledger.applying.borrow();
             (applied.size, applied.time)

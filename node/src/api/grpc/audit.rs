@@ -286,10 +286,13 @@ impl<E: Env> Api<E> {
             .min_sealed
             .map(|time| convert::micros(&time, "min_sealed"))
             .transpose()?;
-        if request.size == 0 && min_sealed.is_some() {
-            self.wait_for_seal(None, min_sealed, call.deadline).await;
+        if request.size == 0
+            && let Some(time) = min_sealed
+        {
+            self.seal_since(time, call.deadline).await?;
         } else if request.size == 0 {
             self.seal_newest(call.deadline).await;
+            self.seal_directory(call.deadline).await?;
         }
 
         let base = match request.size {
@@ -349,6 +352,7 @@ impl<E: Env> Api<E> {
 
         let bytes_max = u64::try_from(PAGE_BYTES_MAX).unwrap_or(u64::MAX);
         let entries = self.read_entries(call, range, bytes_max).await?;
+        self.record_page("list_entries", &call.principal, &entries);
         let entries = entries.into_iter().map(Bytes::from).collect();
         let sealed_size = self.ledger.applying.borrow().sealed.0;
         Ok(ListEntriesResponse {
@@ -381,6 +385,7 @@ impl<E: Env> Api<E> {
         let range = Seq(request.start)..Seq(request.end.min(request.start.saturating_add(count)));
         let bytes_max = u64::try_from(PAGE_BYTES_MAX).unwrap_or(u64::MAX);
         let lines = self.read_entries(call, range, bytes_max).await?;
+        self.record_page("list_range", &call.principal, &lines);
 
         let read = u64::try_from(lines.len()).unwrap_or(u64::MAX);
         let end = TreeSize(request.start.saturating_add(read));

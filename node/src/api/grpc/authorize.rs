@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use candor_ledger::entry::{Entry, reserved};
 use candor_ledger::rules::RULES_V4;
 use candor_proto::tls::Caller;
 
@@ -39,6 +40,7 @@ impl<E: Env> Api<E> {
         });
 
         match &result {
+            Ok(_) if self.cluster.env.gate().is_some() && trail::is_polled(call) => {}
             Ok(principal) => self.record_bulk_read(call, principal),
             Err(error) => {
                 let credentials = credentials(authorization, caller);
@@ -156,6 +158,25 @@ impl<E: Env> Api<E> {
 
         let now = self.cluster.env.wall();
         self.trail.count(trail::DENIED, principal, call, now);
+    }
+
+    /// Records a read of a directory's ledger, if it returns any tenant's entry. Its followers would
+    /// otherwise keep it busy with the records of their own reads. A cluster records every read,
+    /// by which the doctor sees that a feed runs.
+    pub(super) fn record_page(&self, call: &str, principal: &Principal, lines: &[Vec<u8>]) {
+        // The anchor is a part of the directory's server.
+        if self.cluster.env.gate().is_none() || principal.may(Right::Anchor) {
+            return;
+        }
+
+        let is_own =
+            |entry: Entry| ["", events::TENANT, reserved::TENANT].contains(&entry.tenant.as_str());
+        if !lines
+            .iter()
+            .all(|line| Entry::parse(line).is_ok_and(is_own))
+        {
+            self.record_bulk_read(call, principal);
+        }
     }
 
     fn record_bulk_read(&self, call: &str, principal: &Principal) {

@@ -27,6 +27,11 @@ impl<E: Env> Api<E> {
         call: &Call,
         request: ListCheckpointsRequest,
     ) -> Result<ListCheckpointsResponse, ApiError> {
+        // A backup needs a recent seal, and its reads of contents are recorded.
+        if let Some(gate) = self.cluster.env.gate() {
+            gate.wake();
+        }
+
         // A backup reads until nothing is left, and should then have the newest entries.
         let sealed = self.ledger.applying.borrow().sealed;
         if TreeSize(request.after_size) >= sealed {
@@ -75,6 +80,9 @@ impl<E: Env> Api<E> {
             names.push((tenant, hash));
         }
 
+        if let Some(gate) = self.cluster.env.gate() {
+            gate.wake();
+        }
         let stored = self
             .ledger
             .reader

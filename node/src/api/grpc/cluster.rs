@@ -268,8 +268,7 @@ impl<E: Env> Api<E> {
             .add(&call.principal.members_actor(), parse_member(&node)?)
             .await?;
 
-        // The seal may need the new node's cosignature, which requires it to catch up first.
-        // Promotion waits for that.
+        // If a member fails now, the seal needs the new node. Promotion waits for that.
         let seal_deadline = self.cluster.env.monotonic() + JOIN_SEAL_WAIT;
         self.wait_for_seal(seq, None, call.deadline.min(seal_deadline))
             .await;

@@ -7,12 +7,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
 use candor_proto::raft_v1::ForwardRequest;
 use tokio::time::{Instant, timeout};
 
 use super::Api;
+use crate::commit::proposer::FRESH_MS;
 use crate::env::Env;
-use crate::error::ApiError;
+use crate::env::gate::WriteGate;
+use crate::error::{ApiError, ErrorCode};
 
 /// The forwarded method by which a node tells the leader of an entry that a call waits for.
 pub(super) const WANT_SEALED: &str = "want_sealed";
@@ -57,6 +60,51 @@ impl<E: Env> Api<E> {
     pub(crate) async fn seal_newest(&self, deadline: Instant) {
         let newest = self.ledger.applying.borrow().size.last();
         self.seal_for_reader(newest, deadline).await;
+    }
+
+    /// Gets a directory's reader a checkpoint with all entries and of the present, unless the ledger
+    /// is at rest. An idle one seals seldom by itself.
+    pub(super) async fn seal_directory(&self, deadline: Instant) -> Result<(), ApiError> {
+        let env = &self.cluster.env;
+        if !env.gate().is_some_and(WriteGate::is_open) {
+            return Ok(());
+        }
+
+        let newest = self.ledger.applying.borrow().size.last();
+        self.wait_for_seal(newest, None, deadline).await;
+        let recently = Micros(env.wall().0.saturating_sub(FRESH_MS * 1_000));
+        self.seal_since(recently, deadline.min(env.monotonic() + READER_WAIT_MAX))
+            .await
+    }
+
+    /// Waits for a checkpoint from this time or later, and has one made if the time has passed.
+    pub(super) async fn seal_since(&self, time: Micros, deadline: Instant) -> Result<(), ApiError> {
+        let env = &self.cluster.env;
+        let sealed = self.ledger.applying.borrow().sealed_time;
+        if sealed < time && time <= env.wall() {
+            self.cluster.require_up_to_date().await?;
+            self.require_writable()?;
+            env.gate().inspect(|gate| gate.wake());
+
+            // Readers get no more seals than writers who do not wait.
+            let pause = Duration::from_millis(self.sealing.interval_ms);
+            if !self
+                .wait_for_seal(None, Some(time), deadline.min(env.monotonic() + pause))
+                .await
+            {
+                self.cluster.proposer.queue_seal();
+            }
+        }
+        self.wait_for_seal(None, Some(time), deadline).await;
+        Ok(())
+    }
+
+    /// Fails if the server of a directory has refused to write.
+    pub(super) fn require_writable(&self) -> Result<(), ApiError> {
+        match self.cluster.env.gate().and_then(WriteGate::refusal) {
+            Some(message) => Err(ApiError::new(ErrorCode::PermissionDenied, message)),
+            None => Ok(()),
+        }
     }
 
     /// Tells the leader of the entries that calls on this node wait for. It is cancel-safe.

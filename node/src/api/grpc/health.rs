@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use candor_ledger::ids::TreeSize;
 use candor_ledger::rules::RULES_NEWEST;
 use candor_proto::AlarmCode;
 use candor_proto::cluster_v1::NodeHealth;
@@ -17,6 +18,7 @@ use crate::commit::clock::ClockVerdict;
 use crate::commit::snapshots::Stage;
 use crate::data::storage::{DiskSpace, DiskSpeed};
 use crate::data::store::{DamageKind, ledger_damage};
+use crate::env::gate::WriteGate;
 use crate::env::{Disk as _, Env};
 use crate::error::describe_unreachable;
 
@@ -25,6 +27,8 @@ use crate::error::describe_unreachable;
 const EXPIRY_WARNING_S: i64 = 7 * 86_400;
 /// How long token files may differ while a new one is rolled out to the nodes.
 const ROLLOUT_GRACE: Duration = Duration::from_secs(10);
+/// How long a seal may be overdue. An election takes much less.
+const SEAL_GRACE: Duration = Duration::from_secs(20);
 
 /// The members whose token file differs from this node's.
 #[derive(Debug, Default)]
@@ -60,6 +64,27 @@ impl TokenFiles {
             .filter(|(_, mismatch)| mismatch.is_overdue)
             .map(|(node, _)| *node)
             .collect()
+    }
+}
+
+/// Notices entries that wait while the sealed size stands still, whatever the cause.
+#[derive(Debug, Default)]
+pub(crate) struct SealWatch(Mutex<Option<(TreeSize, Instant)>>);
+
+impl SealWatch {
+    fn update(&self, sealed: TreeSize, is_waiting: bool, now: Instant) {
+        let mut waiting = self.0.lock();
+        if !is_waiting {
+            *waiting = None;
+        } else if waiting.is_none_or(|(size, _)| size != sealed) {
+            *waiting = Some((sealed, now));
+        }
+    }
+
+    fn waited(&self, now: Instant) -> Duration {
+        self.0.lock().map_or(Duration::ZERO, |(_, since)| {
+            now.saturating_duration_since(since)
+        })
     }
 }
 
@@ -118,7 +143,7 @@ impl<E: Env> Api<E> {
             let free = storage.free;
             let effect = match storage.room {
                 DiskSpace::Exhausted => "neither records nor replicates entries",
-                DiskSpace::Enough | DiskSpace::Low => "records no new entries",
+                DiskSpace::Enough | DiskSpace::Low => "records no new data, but still erases",
             };
             let message =
                 format!("the disk is nearly full ({free} bytes free): this node {effect}");
@@ -218,6 +243,7 @@ impl<E: Env> Api<E> {
             alarms.push(Alarm::new(AlarmCode::MemberUnreachable, message));
         }
 
+        alarms.extend(self.seal_alarm());
         alarms.extend(self.certificate_alarm());
         alarms.extend(self.archive_alarms());
         if self.cluster.own.key_store().is_configured_retired() {
@@ -274,6 +300,19 @@ impl<E: Env> Api<E> {
             backup_verified_s: metrics.backup_verified.get(),
             backup_rehearsed_s: metrics.backup_rehearsed.get(),
         }
+    }
+
+    fn seal_alarm(&self) -> Option<Alarm> {
+        let waited = self.seal_watch.waited(self.cluster.env.monotonic());
+        if waited < Duration::from_millis(self.sealing.unread_ms()) + SEAL_GRACE {
+            return None;
+        }
+
+        let message = format!(
+            "nothing has been sealed for {} s, so new entries have no proof or backup",
+            waited.as_secs()
+        );
+        Some(Alarm::new(AlarmCode::NotSealing, message))
     }
 
     fn certificate_alarm(&self) -> Option<Alarm> {
@@ -373,6 +412,12 @@ impl<E: Env> Api<E> {
 
     /// Updates the alarms that depend on elapsed time.
     pub(crate) fn update_alarms(&self) {
+        let env = &self.cluster.env;
+        let applied = *self.ledger.applying.borrow();
+        let is_waiting = applied.size > applied.sealed && env.gate().is_none_or(WriteGate::is_open);
+        self.seal_watch
+            .update(applied.sealed, is_waiting, env.monotonic());
+
         let metrics = &self.cluster.metrics;
         let reports = self.cluster.peers.reports();
         let own = self.tokens.digest();

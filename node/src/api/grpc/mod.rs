@@ -62,7 +62,7 @@ pub use crate::error as status;
 
 pub(crate) use self::admission::NewSubjects;
 use self::call::Call;
-pub(crate) use self::health::TokenFiles;
+pub(crate) use self::health::{SealWatch, TokenFiles};
 use self::proofs::ProofBase;
 use self::submission::AppliedOperation;
 use crate::api::access::rights_for;
@@ -116,6 +116,7 @@ pub struct Api<E: Env> {
     pub(crate) trail: Trail,
     /// The members whose token file differs from this node's.
     pub(crate) token_files: TokenFiles,
+    pub(crate) seal_watch: SealWatch,
     /// The health of the clock and the disk, and whether the node is draining.
     pub readiness: Readiness,
     /// When the process started.

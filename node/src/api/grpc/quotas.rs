@@ -6,10 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use candor_ledger::digest::sha3_256;
-use candor_ledger::entry::tenant;
-use candor_ledger::expiry;
-use candor_ledger::rules::{HOLD_KIND, Operation, Request, erasure_request, roles, settings};
+use candor_ledger::rules::Request;
 use candor_proto::error_metadata;
 use tokio::time::Instant;
 
@@ -17,6 +14,7 @@ use super::Api;
 use super::validation::is_repeated;
 use crate::api::drain::wait_for_stop;
 use crate::api::usage::UsageCounts;
+use crate::commit::duties::adds_data;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
@@ -167,27 +165,5 @@ impl<E: Env> Api<E> {
                 metrics.tenant_quota.remove(&label(name));
             }
         }
-    }
-}
-
-/// The kinds that the console records before a retention run erases anything.
-const RETENTION_KINDS: [&str; 2] = ["console_task", "removal"];
-
-/// A full tenant must still be able to meet its legal duties: to read, hold, revoke and erase, and
-/// to replace a key. A lookup counts, because its entry is permanent, except for the one by which
-/// the SDK waits for the ledger before an erasure.
-fn adds_data(operation: &Operation) -> bool {
-    match operation {
-        Operation::AddRecord(add) => {
-            let is_duty = [HOLD_KIND, tenant::KIND, roles::KIND, settings::KIND]
-                .contains(&add.kind.as_str())
-                || RETENTION_KINDS.contains(&add.kind.as_str())
-                || expiry::is_kind(&add.kind)
-                || erasure_request::is_request(&add.subject, &add.kind);
-            !is_duty
-        }
-        Operation::Get(get) => get.fingerprint.0 != sha3_256(candor_proto::READ_BARRIER),
-        Operation::Set(_) => true,
-        _ => false,
     }
 }

@@ -166,6 +166,8 @@ impl<E: Env> Api<E> {
 
         self.validate(&request, log.rules, at)?;
         self.require_quota(&request)?;
+        self.require_writable()?;
+
         let now = self.cluster.env.monotonic();
         if now >= call.deadline {
             return Err(ApiError::new(

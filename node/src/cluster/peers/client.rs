@@ -28,6 +28,7 @@ use tonic_types::StatusExt as _;
 
 use super::append_stream::AppendStream;
 use super::{HandshakeState, MESSAGE_LEN_MAX, Reports, WINDOW};
+use crate::cluster::invitation::Invitation;
 use crate::commit::consensus::{PeerError, PeerTransport, RaftCall};
 use crate::commit::sealer::{COSIGN_TIMEOUT, CosignClient, CosignOutcome};
 use crate::env::Env;
@@ -123,6 +124,13 @@ impl<E: Env> Peers<E> {
                 reports: Reports::default(),
             }),
         }
+    }
+
+    /// Reads the addresses that the operator gave this node when it joined, if there are any.
+    pub(crate) fn stored_invitation(&self) -> BTreeMap<u64, String> {
+        Invitation::load(self.shared.env.disk())
+            .unwrap_or_default()
+            .members()
     }
 
     /// Replaces the known peer addresses.

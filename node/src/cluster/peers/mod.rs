@@ -33,6 +33,7 @@ use crate::cluster::identity::{
     BOOT_IDS_MAX, Identity, IdentityError, KnownPeers, LogMark, PeerRefused, RANDOM_ID_LEN,
     SeenBoots,
 };
+use crate::cluster::joining::Joining;
 use crate::cluster::keys::store::KeyStore;
 use crate::commit::consensus::{Status, last_on_disk};
 use crate::data::position::LogPos;
@@ -60,6 +61,8 @@ pub struct HandshakeState<E: Env> {
     /// Becomes true, permanently, when this node learns that it was removed.
     removed: watch::Sender<bool>,
     pub(crate) key_store: Arc<KeyStore>,
+    /// The learner that this node has added as the leader, and that the ledger does not list yet.
+    pub(crate) joining: Mutex<Option<Joining>>,
 }
 
 // Part of the released API, which `parking_lot`'s locks would otherwise take away.
@@ -125,6 +128,7 @@ impl<E: Env> HandshakeState<E> {
             inner: Mutex::new(inner),
             removed: watch::Sender::new(false),
             key_store: Arc::default(),
+            joining: Mutex::default(),
         })
     }
 

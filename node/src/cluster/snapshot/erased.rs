@@ -4,12 +4,21 @@
 //! and the old segments are purged as soon as a snapshot allows it, regardless of the log's size.
 
 use crate::cluster::members::Cluster;
+use crate::cluster::rewriter::rewrite_markers;
 use crate::data::store::ERASED;
+use crate::env::gate::WriteGate;
 use crate::env::{Disk, Env};
 
 /// The name of the marker file after the log has switched segments. A later erasure creates a new
 /// marker under the original name.
 const ROTATED_FILE: &str = "erased-left";
+
+/// Returns whether the log may have erased values.
+pub(super) fn is_pending(disk: &impl Disk) -> bool {
+    [ERASED, ROTATED_FILE]
+        .iter()
+        .any(|path| !matches!(disk.stat(path), Ok(None)))
+}
 
 /// The progress of removing erased values.
 #[derive(Debug, Default)]
@@ -31,11 +40,16 @@ impl ErasurePurge {
         let wal = &cluster.log.wal;
         let exists = |path| disk.stat(path).map(|stat| stat.is_some());
 
+        // An idle directory would take half an hour for the seal and the markers of a snapshot.
+        let must_hurry = cluster.env.gate().is_some_and(WriteGate::is_open);
+
         if self.has_rotated {
             // The log reports the retired segments until the last of them is purged.
             if wal.retired_index().is_none() {
                 disk.remove_file(ROTATED_FILE)?;
                 self.has_rotated = false;
+            } else if must_hurry {
+                rewrite_markers(cluster).await;
             }
             return Ok(());
         }
@@ -48,6 +62,9 @@ impl ErasurePurge {
 
         wal.retire_segment(u64::MAX).await?;
         self.has_rotated = true;
+        if must_hurry {
+            cluster.proposer.queue_seal();
+        }
         Ok(())
     }
 }

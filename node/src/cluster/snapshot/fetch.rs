@@ -47,6 +47,12 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The providers of entries and notes: peers, or a test double.
 pub trait Sources: Send + Sync + 'static {
+    /// Returns the members' addresses as of the time when this node was added.
+    #[doc(hidden)]
+    fn invitation(&self) -> BTreeMap<u64, String> {
+        BTreeMap::new()
+    }
+
     /// Fetches the first page of `range`, with its consistency path to the tree of `proof` entries.
     fn page(
         &self,
@@ -65,6 +71,10 @@ pub trait Sources: Send + Sync + 'static {
 }
 
 impl<E: Env> Sources for Peers<E> {
+    fn invitation(&self) -> BTreeMap<u64, String> {
+        self.stored_invitation()
+    }
+
     async fn page(
         &self,
         node: u64,
@@ -205,7 +215,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
         };
 
         let (base, mut incoming) = self.open()?;
-        let mut pool = SourcePool::from_offer(offer, self.node);
+        let mut pool = SourcePool::from_offer(offer, self.node, &self.sources);
         let from = incoming.size();
         let node = offer.from;
         let size = manifest.size;
@@ -545,12 +555,21 @@ async fn with_timeout<T>(request: impl Future<Output = Result<T, Status>>) -> Re
 
 impl SourcePool {
     /// Creates a pool of the other members in the manifest.
-    fn from_offer(offer: &Offer, own: u64) -> Self {
+    fn from_offer(offer: &Offer, own: u64, sources: &impl Sources) -> Self {
         let members = members_of(offer.manifest.membership.clone()).unwrap_or_default();
-        let others = members.into_iter().filter(|(node, _)| *node != own);
-        let address = |text: String| addresses(&text).0.to_owned();
+        let mut known: BTreeMap<_, _> = members
+            .into_iter()
+            .map(|(node, text)| (node, addresses(&text).0.to_owned()))
+            .collect();
+
+        // A snapshot without this node is older than its invitation, and members may have moved.
+        if !known.contains_key(&own) {
+            known.extend(sources.invitation());
+        }
+        known.remove(&own);
+
         Self {
-            addresses: others.map(|(node, text)| (node, address(text))).collect(),
+            addresses: known,
             avoided: BTreeMap::new(),
             current: None,
         }

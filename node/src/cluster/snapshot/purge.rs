@@ -6,12 +6,45 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::cluster::members::Cluster;
-use crate::cluster::snapshot::erased::ErasurePurge;
+use crate::cluster::rewriter::rewrite_markers;
+use crate::cluster::snapshot::erased::{self, ErasurePurge};
 use crate::commit::manifest::FILE;
 use crate::config::RaftSection;
 use crate::env::Env;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The size of the log that a directory may keep while it is closed.
+const CLOSED_BYTES_MAX: u64 = 512 << 10;
+const SHORTEN_TIMEOUT: Duration = Duration::from_secs(3);
+const SHORTEN_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Has the [`Purger`] empty the log of a directory's node before that stops, if the log is long or
+/// has erased values. No other node needs it, and the next start may be months away.
+pub(crate) async fn shorten<E: Env>(cluster: &Cluster<E>) {
+    let wal = &cluster.log.wal;
+    let applied = *cluster.ledger.applying.borrow();
+    let is_long = wal.size_bytes().is_ok_and(|bytes| bytes > CLOSED_BYTES_MAX);
+    let has_erased = erased::is_pending(cluster.env.disk());
+    // Only a new checkpoint gives a snapshot of the whole log.
+    if applied.checkpoints == 0 || !(is_long || has_erased) {
+        return;
+    }
+
+    let purge = async {
+        if wal.retire_segment(u64::MAX).await.is_err()
+            || cluster.settle(applied.index).await.is_err()
+        {
+            return;
+        }
+        rewrite_markers(cluster).await;
+        while wal.retired_index().is_some() {
+            tokio::time::sleep(SHORTEN_POLL_INTERVAL).await;
+        }
+    };
+    // The next run tries again.
+    let _ = tokio::time::timeout(SHORTEN_TIMEOUT, purge).await;
+}
 
 /// The background task that purges the Raft log.
 pub struct Purger<E: Env> {

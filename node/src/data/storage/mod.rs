@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! free space >= the reserve    enough     normal operation
-//! below the reserve            low        nothing new is proposed, and leadership is transferred
+//! below the reserve            low        no new data is proposed, and leadership is transferred
 //!                                         once; existing entries are still sealed, and a leader's
 //!                                         entries are still stored
 //! below a quarter of it        exhausted  also, no entries are accepted from a leader; votes,
