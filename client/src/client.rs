@@ -84,6 +84,12 @@ impl Client {
         Self::from_config_in(path, Environment::real())
     }
 
+    /// Returns the directory's ledger, if this client has opened one.
+    #[doc(hidden)]
+    pub fn local_ledger(&self) -> Option<&LocalLedger> {
+        self.inner.endpoints.local_ledger()
+    }
+
     /// Opens or creates the ledger in a directory, with nothing started beforehand.
     ///
     /// Processes that open the same directory share its ledger. Unless `candor serve` runs there,

@@ -83,6 +83,10 @@ impl Environment {
         self
     }
 
+    pub(crate) fn local_ledger(&self) -> Option<&LocalLedger> {
+        self.local_ledger.as_ref()
+    }
+
     pub(crate) fn has_tls(&self) -> bool {
         self.tls.is_some()
     }

@@ -120,7 +120,7 @@ pub enum Error {
         successor: Option<String>,
     },
     /// A node rejected the request before it became an entry.
-    #[error("`{endpoint}` rejected the request with `{code}`: {message}")]
+    #[error("the ledger rejected the request with `{code}`: {message}")]
     Rejected {
         /// The stable error code, even if this version does not know it, or else the gRPC status.
         code: String,
@@ -144,7 +144,7 @@ pub enum Error {
         problem: String,
     },
     /// No endpoint was reachable, or able to serve the request, before the deadline.
-    #[error("no endpoint is available: {last}")]
+    #[error("the ledger is unavailable: {last}")]
     Unavailable {
         /// The error of the last attempt.
         last: String,

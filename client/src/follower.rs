@@ -188,6 +188,11 @@ impl Follower {
         };
         self.has_started.store(true, Ordering::Relaxed);
 
+        // A ledger on one machine has no other node, and would take the probe for a wish to write.
+        if latest.vouched().len() == 1 {
+            return Ok(latest);
+        }
+
         let sealed = latest.sealed();
         if sealed.plus_millis(STALE_AFTER_MS) >= self.client.inner.env.now() || !self.may_probe() {
             return Ok(latest);

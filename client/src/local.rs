@@ -3,8 +3,9 @@
 //! The server is a process of its own, so that it depends on none of the clients that share it.
 
 pub(crate) mod directory;
+mod read_only;
 
-use std::io::{self, Read as _};
+use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -26,11 +27,14 @@ const START_TIMEOUT: Duration = Duration::from_mins(2);
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// A server may be killed while it starts, or lose a port to another process.
 const START_ATTEMPTS: u32 = 3;
+/// Starts the lines of the server that are meant for the user of this program.
+const WARNING: &str = "warning: ";
 
 /// Keeps the ledger in a directory served. Most programs need only [`crate::Client::open`].
 ///
 /// Clones and forked processes share the hold on the ledger. A server that was started on demand
-/// ends once no process holds it.
+/// ends once no process holds it. Its warnings, such as that of a failing backup, appear on this
+/// process's standard error.
 #[derive(Clone, Debug)]
 pub struct LocalLedger(Arc<Hold>);
 
@@ -51,13 +55,22 @@ impl LocalLedger {
     /// [`Error::Config`] if the directory holds other files or belongs to another user, or if the
     /// server cannot start.
     pub async fn open_with(directory: &Path, program: &Path) -> Result<Self, Error> {
-        let problem = match timeout(START_TIMEOUT, Self::hold(directory, program)).await {
+        let failure = |problem| {
+            let path = directory.to_owned();
+            ConfigError::LocalLedger { path, problem }
+        };
+        let copy =
+            read_only::copy_if_needed(directory).map_err(|error| failure(error.to_string()))?;
+
+        let served = copy.as_deref().unwrap_or(directory);
+        let problem = match timeout(START_TIMEOUT, Self::hold(served, program)).await {
             Ok(Ok(ledger)) => return Ok(ledger),
             Ok(Err(error)) => error.to_string(),
             Err(_) => "its server did not become ready: see `serve.log` there".to_owned(),
         };
-        let path = directory.to_owned();
-        Err(ConfigError::LocalLedger { path, problem }.into())
+
+        drop(copy.map(std::fs::remove_dir_all));
+        Err(failure(problem).into())
     }
 
     async fn hold(directory: &Path, program: &Path) -> io::Result<Self> {
@@ -92,6 +105,15 @@ impl LocalLedger {
         drop(locked(&self.0.clients_lock).take());
         // The server ends by itself, also if the directory is already gone.
         let _ = timeout(STOP_TIMEOUT, self.0.wait_for_unused_server()).await;
+
+        let file = self
+            .0
+            .directory
+            .path()
+            .join(LedgerDirectory::BACKUP_PROBLEM);
+        if let Ok(problem) = std::fs::read_to_string(file) {
+            warn(&format!("the ledger's backup has a problem: {problem}"));
+        }
     }
 
     /// Returns the node's `host:port`, after starting its server again if necessary.
@@ -157,8 +179,17 @@ impl Hold {
 
         std::thread::Builder::new().spawn(move || {
             let mut message = String::new();
-            if let Some(mut stderr) = child.stderr.take() {
-                stderr.read_to_string(&mut message)?;
+            for line in child
+                .stderr
+                .take()
+                .into_iter()
+                .flat_map(|stderr| BufReader::new(stderr).lines())
+            {
+                let line = line?;
+                match line.strip_prefix(WARNING) {
+                    Some(warning) => warn(warning),
+                    None => message.extend([&line, "\n"]),
+                }
             }
 
             let message = message.trim().trim_start_matches("candor: ");
@@ -191,4 +222,9 @@ impl Hold {
         }
         Ok(())
     }
+}
+
+/// Nobody reads the log of a hidden server, and most programs that open a ledger have none.
+fn warn(warning: &str) {
+    drop(writeln!(io::stderr(), "{WARNING}{warning}"));
 }

@@ -236,7 +236,8 @@ impl Operator {
             .cluster_id)
     }
 
-    /// Adds a node as a learner. Returns the sequence number of its `ledger.member` entry.
+    /// Adds a node as a learner. Returns the sequence number of its `ledger.member` entry, or 0 if
+    /// that exists already, or waits until the node has caught up.
     ///
     /// # Errors
     /// See [`Operator::status`].

@@ -136,6 +136,13 @@ impl Client {
     /// [`Error::Field`] if the ledger is not sealed up to that moment, or if the moment is another
     /// tenant's entry whose time this principal may not read. See [`Error`] for the rest.
     pub async fn auditlog_as_of(&self, subject: &str, as_of: Moment) -> Result<PastTrail, Error> {
+        if let Moment::At(time) = as_of
+            && time < candor_runtime::now()
+        {
+            // If no later seal can be had, the bounds say so.
+            drop(self.checkpoint(Some(Micros(time.0 + 1))).await);
+        }
+
         let trail = self.auditlog(subject).await?;
         let (size, time) = self.bounds(&trail, as_of).await?;
         self.past_trail(trail, size, time).await

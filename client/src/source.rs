@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_proto::ErrorCode;
 use candor_proto::audit_v1 as wire;
@@ -16,6 +17,7 @@ use tonic::{Response, Status};
 use crate::environment::Environment;
 use crate::error::Error;
 use crate::transport::endpoint::{Endpoints, NodeChannel};
+use crate::transport::membership;
 
 /// Attempts per request after transient errors. The pause doubles each time, for 3 seconds in
 /// total, which covers an election.
@@ -110,6 +112,18 @@ impl Source {
             Err(error) if error.error_code() == Some(ErrorCode::UnknownCheckpoint) => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    /// Returns the receipts of all changes of members and keys, oldest first.
+    #[doc(hidden)]
+    pub async fn changes(&self) -> Result<Vec<Receipt>, Error> {
+        self.call(|channel| async move {
+            let changes = membership::fetch(&channel, 0).await;
+            changes
+                .map(Response::new)
+                .ok_or_else(|| Status::unavailable("the node did not list the changes of members"))
+        })
+        .await
     }
 
     /// Reads entries from `start`, as many as fit in one response (2 MiB). Returns none at the end

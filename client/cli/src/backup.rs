@@ -11,7 +11,9 @@ use candor_ledger::time::Micros;
 #[cfg(feature = "server")]
 use candor_node::process;
 use candor_runtime::duration;
-use candor_services::backup::{self, Created, Generation, Location, Options, Retention};
+use candor_services::backup::{
+    self, Branch, Branches, Created, Generation, Location, Options, Retention,
+};
 use candor_storage::Storage;
 use clap::{Args, Subcommand};
 use comfy_table::Table;
@@ -34,8 +36,23 @@ Examples:
   candor backup create /backups/candor --config backup.toml
   candor backup create s3://backups/candor --config backup.toml --verify-every 7d --rehearse-every 30d")]
     Create(Box<CreateArgs>),
-    /// List the generations of a backup, as its manifest states them.
-    List(ListArgs),
+    /// Create the recovery key of a ledger's directory. Its backup then holds its keys, encrypted.
+    ///
+    /// `candor serve --backup` does this for a new backup.
+    #[cfg(feature = "server")]
+    Key {
+        /// Directory of the ledger.
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+    },
+    /// List the generations and branches of a backup, as its manifests state them.
+    List {
+        #[command(flatten)]
+        backup: ListArgs,
+        /// The branch whose generations are listed. Default: the one that was last written to.
+        #[arg(long, value_name = "NAME")]
+        branch: Option<String>,
+    },
     /// Try what a backup needs of a location: write, read, list, lock, versions and delete.
     Probe(ListArgs),
     /// Audit a backup and check each stored output against its entry.
@@ -138,6 +155,10 @@ pub(crate) struct RestoreArgs {
     /// directory. Erasures, revocations and holds that no checkpoint proves are repeated. Repeatable.
     #[arg(long, alias = "later", value_name = "SOURCE")]
     reapply_from: Vec<String>,
+    /// Follow an earlier restore that the policy lacks. Without the flag, the command prints its ID.
+    /// Repeatable.
+    #[arg(long, value_name = "ID", value_parser = crate::cluster::parse_recovery_id)]
+    accept_recovery: Vec<String>,
     #[command(flatten)]
     trust: TrustArgs,
 }
@@ -151,6 +172,9 @@ struct TrustArgs {
     /// Client configuration file. Default: `$CANDOR_CONFIG`, then `./.candor-dev/client.toml`.
     #[arg(long, value_name = "FILE", conflicts_with = "trust")]
     config: Option<PathBuf>,
+    /// The branch, from `candor backup list`. Default: the one that the policy is for.
+    #[arg(long, value_name = "NAME")]
+    branch: Option<String>,
 }
 
 impl TrustArgs {
@@ -166,7 +190,9 @@ impl TrustArgs {
 pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode> {
     match command {
         Command::Create(args) => block_on(Box::pin(create(args, output))),
-        Command::List(args) => block_on(list(args, output)),
+        #[cfg(feature = "server")]
+        Command::Key { directory } => crate::restore::create_key(directory, output),
+        Command::List { backup, branch } => block_on(list(backup, branch.as_deref(), output)),
         Command::Probe(args) => block_on(probe(args, output)),
         Command::Verify(args) => block_on(Box::pin(verify(args, output))),
         #[cfg(feature = "server")]
@@ -237,25 +263,25 @@ fn describe(created: &Created) -> String {
     lines.join("\n") + &describe_missing_outputs(backup.missing_outputs)
 }
 
-async fn list(args: &ListArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let (status, generations) = backup::list(&Storage::open(&args.location, false)?).await?;
+async fn list(args: &ListArgs, name: Option<&str>, output: Output) -> anyhow::Result<ExitCode> {
+    let branches = Branches::read(&Location::open(&args.location, None, false)?).await?;
+    let branch = name.map_or(Ok(branches.last_written()), |name| branches.named(name))?;
+    let (status, generations) = backup::list(branch.location.storage()).await?;
+    name_branches(&branches, branch);
+
     let generation_json = |generation: &Generation| {
         let created = time_text(generation.created());
         json!({"generation": generation.number, "entries": generation.entries, "created": created})
     };
     let fields = json!({
         "generations": generations.iter().map(generation_json).collect::<Vec<_>>(),
+        "branch": branch.name,
+        "branches": branches.all().map(|branch| &branch.name).collect::<Vec<_>>(),
         "verified": time_text(status.verified),
         "rehearsed": time_text(status.rehearsed),
     });
 
     output.print(fields, || {
-        let format_time = |time: Option<Micros>, fallback: &str| match time_text(time) {
-            // The first 19 characters end with the seconds.
-            Some(text) => format!("{:.19} UTC", text.replace('T', " ")),
-            None => fallback.to_owned(),
-        };
-
         let mut table = Table::new();
         table.load_style(NOTHING);
         table.set_header(["generation", "created", "entries"]);
@@ -283,7 +309,14 @@ async fn verify(args: &VerifyArgs, output: Output) -> anyhow::Result<ExitCode> {
     let policy = args.trust.policy()?;
     let location = Location::open(&args.location, args.archive.as_deref(), false)?;
     let location = location.with_scratch(args.scratch.clone());
-    let verified = backup::verify(&location, &policy, &progress_callback()).await?;
+    let branches = Branches::read(&location).await?;
+    let branch = match &args.trust.branch {
+        Some(name) => branches.named(name)?,
+        None => branches.of_policy(&policy),
+    };
+    name_branches(&branches, branch);
+
+    let verified = backup::verify(&branch.location, &policy, &progress_callback()).await?;
     if verified.is_tail_uncertain {
         eprintln!(
             "warning: cannot list the bucket's old versions, so it is unknown whether the newest \
@@ -313,6 +346,12 @@ async fn restore(args: &RestoreArgs, output: Output) -> anyhow::Result<ExitCode>
     let policy = args.trust.policy()?;
     let location = Location::open(&args.from, args.archive.as_deref(), false)?;
     let location = location.with_scratch(args.scratch.clone());
+    let branches = Branches::read(&location).await?;
+    let (branch, policy) = branches
+        .for_restore(&policy, args.trust.branch.as_deref(), &args.accept_recovery)
+        .await?;
+    name_branches(&branches, branch);
+
     let folder = match &args.node_config {
         Some(config) => process::Settings::read(config)?.folder,
         None => args.folder.clone().unwrap_or_default(),
@@ -324,9 +363,9 @@ async fn restore(args: &RestoreArgs, output: Output) -> anyhow::Result<ExitCode>
     };
 
     let restored = if args.drill {
-        backup::restore_as_drill(&location, &policy, request, &progress_callback()).await?
+        backup::restore_as_drill(&branch.location, &policy, request, &progress_callback()).await?
     } else {
-        backup::restore(&location, &policy, request, &progress_callback()).await?
+        backup::restore(&branch.location, &policy, request, &progress_callback()).await?
     };
     for warning in &restored.warnings {
         eprintln!("warning: {warning}");
@@ -368,7 +407,7 @@ async fn restore(args: &RestoreArgs, output: Output) -> anyhow::Result<ExitCode>
 }
 
 /// Returns a callback that draws a progress bar, which is cleared when it is dropped.
-fn progress_callback() -> impl Fn(u64, u64) + Sync {
+pub(crate) fn progress_callback() -> impl Fn(u64, u64) + Sync {
     let bar = progress_bar(0, "entries");
     move |done, total| {
         if bar.length() != Some(total) {
@@ -378,11 +417,25 @@ fn progress_callback() -> impl Fn(u64, u64) + Sync {
     }
 }
 
+fn name_branches(branches: &Branches, used: &Branch) {
+    if let Some(list) = branches.describe(used) {
+        eprintln!("{list}\n");
+    }
+}
+
+pub(crate) fn format_time(time: Option<Micros>, fallback: &str) -> String {
+    match time_text(time) {
+        // The first 19 characters end with the seconds.
+        Some(text) => format!("{:.19} UTC", text.replace('T', " ")),
+        None => fallback.to_owned(),
+    }
+}
+
 fn time_text(time: Option<Micros>) -> Option<String> {
     time.map(|time| time.to_string())
 }
 
-fn describe_missing_outputs(missing: u64) -> String {
+pub(crate) fn describe_missing_outputs(missing: u64) -> String {
     match missing {
         0 => String::new(),
         1 => "\n1 output is missing: no node had it".to_owned(),

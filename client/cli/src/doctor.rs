@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use candor_admin::doctor::{self, Check, ClientConfig, Options, Report, Status};
 use candor_admin::service_list;
-use candor_client::Client;
+use candor_client::{Client, LedgerDirectory};
 use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
+use candor_local::serve;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use reqwest::Url;
@@ -85,6 +86,7 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         Err(_) => None,
     };
 
+    let directory = ledger_directory(&connection)?;
     let clients = clients_to_check(&args.clients, connection);
     let options = Options {
         policy,
@@ -97,10 +99,28 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         witness_within: args.witness_within,
         skip: &args.skip,
     };
-    let report = block_on(async { Ok(doctor::run(&cluster, &options).await) })?;
+    let report =
+        block_on(async { Ok(doctor::run_for(directory.as_ref(), &cluster, &options).await) })?;
 
     output.print(report_json(&report), || report_text(&report))?;
     Ok(ExitCode::from(exit_code(&report)))
+}
+
+fn ledger_directory(connection: &Connection) -> anyhow::Result<Option<doctor::Directory>> {
+    let Some(config) = connection
+        .file()
+        .ok()
+        .filter(|config| LedgerDirectory::exists_beside(config))
+    else {
+        return Ok(None);
+    };
+
+    let path = candor_storage::file::parent(&config);
+    Ok(Some(doctor::Directory {
+        path: path.to_owned(),
+        backup: serve::backup_location(path)?,
+        has_recovery_key: serve::has_recovery_key(path),
+    }))
 }
 
 fn check_parser() -> impl TypedValueParser<Value = Check> {

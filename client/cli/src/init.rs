@@ -251,10 +251,14 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
         change: arguments.change.into(),
     };
     init::run(&options, |report| {
+        let mut warnings: Vec<_> = report.warnings().iter().map(ToString::to_string).collect();
         if let Some(handover) = handover {
+            warnings.extend(handover.left_behind(options.change.backup_to.as_deref())?);
             handover.finish(&options.folder)?;
         }
-        output.print(report_json(report), || report_text(report, &options.folder))
+        output.print(report_json(report, &warnings), || {
+            report_text(report, &warnings, &options.folder)
+        })
     })
 }
 
@@ -279,7 +283,7 @@ fn check_gateway(text: &str) -> anyhow::Result<()> {
     settings.validate().map_err(anyhow::Error::msg)
 }
 
-fn report_json(report: &Report<'_>) -> Value {
+fn report_json(report: &Report<'_>, warnings: &[String]) -> Value {
     let hosts = report.plan.hosts.iter().map(|host| {
         json!({
             "name": host.name,
@@ -298,11 +302,11 @@ fn report_json(report: &Report<'_>) -> Value {
         "offline": offline.collect::<Vec<_>>(),
         "next_steps": report.next_steps(),
         "notes": report.notes(),
-        "warnings": report.warnings(),
+        "warnings": warnings,
     })
 }
 
-fn report_text(report: &Report<'_>, folder: &Path) -> String {
+fn report_text(report: &Report<'_>, warnings: &[String], folder: &Path) -> String {
     let mut text = Lines::default();
     let folder = folder.display();
     match report.changed_file_count() {
@@ -334,7 +338,7 @@ fn report_text(report: &Report<'_>, folder: &Path) -> String {
     text.push("\nThen take these offline. A later `candor init` needs them back:");
     push_table(&mut text, report.offline_paths());
 
-    for (index, warning) in report.warnings().iter().enumerate() {
+    for (index, warning) in warnings.iter().enumerate() {
         let gap = if index == 0 { "\n" } else { "" };
         text.push(format_args!("{gap}warning: {warning}"));
     }

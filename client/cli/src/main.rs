@@ -36,6 +36,8 @@ mod model;
 mod node;
 mod record;
 mod replay;
+#[cfg(feature = "server")]
+mod restore;
 mod role;
 #[cfg(feature = "server")]
 mod serve;

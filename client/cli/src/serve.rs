@@ -54,6 +54,7 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCode> {
     if arguments.on_demand {
+        serve::close_inherited_descriptors();
         let log_to = |file| start_file_log(file, LOG_FILTER);
         block_on(serve::run_on_demand(&arguments.directory, log_to))?;
         return Ok(ExitCode::SUCCESS);
@@ -143,15 +144,13 @@ fn describe(options: &Options, started: &Started) -> String {
         "search",
         &format!("candor record find --config {}", quoted(&directory)),
     );
-    row(
-        "keys",
-        &format!("copy `{directory}` without `data` to a safe place, once: backups have no keys"),
-    );
     match options.backup.as_ref().or(started.backup.as_ref()) {
-        Some(location) => row("backups", &format!("continuously, to {location}")),
+        Some(location) => {
+            row("backups", &format!("continuously, to {location}"));
+            row("keys", &describe_keys(&directory, started));
+        }
         None => row("backups", "none: add `--backup LOCATION`"),
     }
-
     // An installed console prints this row itself, with its link.
     if !started.has_console {
         row(
@@ -160,4 +159,17 @@ fn describe(options: &Options, started: &Started) -> String {
         );
     }
     text.into_text()
+}
+
+fn describe_keys(directory: &str, started: &Started) -> String {
+    if !started.has_recovery_key {
+        format!(
+            "not in the backup: run `candor backup key {}`",
+            quoted(directory)
+        )
+    } else if started.holds_recovery_key {
+        format!("move `{directory}/recovery.key` off this machine: no restore works without it")
+    } else {
+        "in the backup, under your recovery key".to_owned()
+    }
 }

@@ -13,7 +13,7 @@
 //! - [`reports`] and [`web`] present query results as HTML.
 #![forbid(unsafe_code)]
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -173,13 +173,39 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
             };
             trino::query(trino, &client, request).await
         }
-        _ => Box::pin(run_with_replica(arguments)).await,
+        _ => Box::pin(run_with_ledger(arguments)).await,
     }
 }
 
-async fn run_with_replica(arguments: Arguments) -> anyhow::Result<()> {
+async fn run_with_ledger(arguments: Arguments) -> anyhow::Result<()> {
     let config = find_config(arguments.config.as_deref())?;
     let client = Client::from_config_served(&config).await?;
+    let directory = client.local_ledger().cloned();
+
+    // What is due or overdue goes by the last seal, which in a closed directory may be months old.
+    let judges_the_present = matches!(
+        arguments.command,
+        Command::Alerts(_) | Command::Report { .. } | Command::Retention(_) | Command::Serve { .. }
+    );
+    if directory.is_some()
+        && judges_the_present
+        && let Err(error) = client.checkpoint(Some(candor_runtime::now())).await
+    {
+        eprintln!("warning: the results are as of the ledger's last seal: {error}");
+    }
+
+    let result = Box::pin(run_with_replica(arguments, config, client)).await;
+    if let Some(directory) = directory {
+        directory.close().await;
+    }
+    result
+}
+
+async fn run_with_replica(
+    arguments: Arguments,
+    config: PathBuf,
+    client: Client,
+) -> anyhow::Result<()> {
     let folder = &arguments.folder;
     if let Command::Settings(command) = &arguments.command {
         return settings::command::run(command, &client, folder).await;

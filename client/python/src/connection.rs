@@ -468,7 +468,13 @@ impl Connection {
 
     /// Waits until searches see every record that is committed.
     fn read_barrier<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        self.run(py, async move |client: Client| client.read_barrier().await)
+        self.run(py, async move |client: Client| {
+            match client.local_ledger() {
+                // Its one node seals all that it has, and looking must not append an entry.
+                Some(_) => client.checkpoint(None).await.map(drop),
+                None => client.read_barrier().await,
+            }
+        })
     }
 
     /// Returns the warning, if outcomes among these new records have no decision.

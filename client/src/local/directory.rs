@@ -11,8 +11,8 @@ use candor_storage::file;
 
 /// Holds the lock files. It is created first, and so marks a directory as a ledger's.
 const LOCKS: &str = ".candor-locks";
-/// The root of a new volume has this directory.
-const LOST_AND_FOUND: &str = "lost+found";
+/// The names that a new volume, or an empty directory in a repository, may have.
+const PLACEHOLDERS: [&str; 4] = ["lost+found", ".gitkeep", ".keep", ".DS_Store"];
 
 /// A lock file of a [`LedgerDirectory`].
 #[derive(Clone, Copy, Debug)]
@@ -41,6 +41,10 @@ impl LedgerDirectory {
     #[doc(hidden)]
     pub const BACKUP_PROBLEM: &str = "data/backup-problem";
 
+    /// Marks the temporary copy through which a read-only directory is served.
+    #[doc(hidden)]
+    pub const READ_ONLY: &str = ".read-only";
+
     /// Returns whether a directory is a ledger's.
     pub fn exists(path: &Path) -> bool {
         path.join(LOCKS).is_dir()
@@ -60,26 +64,26 @@ impl LedgerDirectory {
         file::create_private_directory(path)?;
         let path = path.canonicalize()?;
         let metadata = fs::metadata(&path)?;
-        if metadata.uid() != rustix::process::geteuid().as_raw() {
-            return Err(io::Error::other("it belongs to another user"));
-        }
+        let is_own = require_trusted_owner(&metadata)?;
 
         // In this order, the files of a concurrent first start are not taken for somebody else's.
-        let is_empty = fs::read_dir(&path)?
-            .all(|entry| entry.is_ok_and(|entry| entry.file_name() == LOST_AND_FOUND));
-        // A copy, such as that of `cp ledger/*`, may lack the locks.
-        let is_ledger = Self::exists(&path) || path.join("services/anchor.token").is_file();
-        if !is_empty && !is_ledger {
+        let is_placeholder =
+            |entry: fs::DirEntry| PLACEHOLDERS.iter().any(|name| entry.file_name() == *name);
+        let is_empty = fs::read_dir(&path)?.all(|entry| entry.is_ok_and(is_placeholder));
+        if !is_empty && !has_ledger(&path) {
             return Err(io::Error::other(
                 "it contains other files: name a new or empty directory",
             ));
         }
 
-        if metadata.mode() & 0o077 != 0 {
+        if is_own && metadata.mode() & 0o077 != 0 {
             fs::set_permissions(&path, Permissions::from_mode(0o700))?;
         }
         file::create_private_directory(&path.join(LOCKS))?;
         let locks = File::open(path.join(LOCKS))?;
+        if !is_own && locks.metadata()?.uid() != rustix::process::geteuid().as_raw() {
+            return Err(io::Error::other("its ledger belongs to another user"));
+        }
         Ok(Self { path, locks })
     }
 
@@ -158,4 +162,19 @@ fn is_acquired(attempt: Result<(), TryLockError>) -> io::Result<bool> {
         Err(TryLockError::WouldBlock) => Ok(false),
         Err(TryLockError::Error(error)) => Err(error),
     }
+}
+
+/// A copy, such as that of `cp ledger/*`, may lack the locks.
+pub(super) fn has_ledger(path: &Path) -> bool {
+    LedgerDirectory::exists(path) || path.join("services/anchor.token").is_file()
+}
+
+/// Returns whether a directory is this user's. A container's mount is often root's, who can read
+/// and change everything anyway.
+pub(super) fn require_trusted_owner(metadata: &Metadata) -> io::Result<bool> {
+    let is_own = metadata.uid() == rustix::process::geteuid().as_raw();
+    if !is_own && metadata.uid() != 0 {
+        return Err(io::Error::other("it belongs to another user"));
+    }
+    Ok(is_own)
 }

@@ -11,6 +11,7 @@ use crate::client::Client;
 use crate::error::{Error, VerificationError};
 use crate::proof::unproven::{Unproven, check_equal};
 use crate::request::options::{WaitFor, acknowledgement};
+use crate::request::privacy::OpenError;
 use crate::request::record::KEY_ROLE;
 use crate::response::recorded::RecordContent;
 use crate::transport::endpoint::NodeChannel;
@@ -49,6 +50,20 @@ impl Client {
             return Ok(key);
         }
         self.content_reader().read(record, role).await?.whole()
+    }
+
+    /// Checks that this client's keys open a stored value, without asking a node. The value is an
+    /// output, a record's own key, or a content of a record that has none.
+    #[doc(hidden)]
+    pub fn check_opens(&self, seq: Seq, stored: RecordContent) -> Result<(), Error> {
+        match self.inner.open(seq, &stored.media_type, stored.value) {
+            Ok(_)
+            | Err(Error::NotOpened {
+                problem: OpenError::NotSealed(_),
+                ..
+            }) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Reads a content as the nodes store it, without decrypting it, and its record's subject.

@@ -195,7 +195,7 @@ impl AttemptError {
             name: info.map_or_else(|| grpc_name(status.code()), |info| info.reason.clone()),
             effect,
             retriable,
-            endpoint: Some(channel.uri.clone()),
+            endpoint: (!channel.is_local).then(|| channel.uri.clone()),
             message,
             field: invalid_field(&details),
             leader: metadata_value(error_metadata::LEADER_ADDRESS).cloned(),

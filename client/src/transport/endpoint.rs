@@ -77,6 +77,8 @@ pub(crate) struct NodeChannel {
     pub(crate) timeout: Duration,
     /// The latest stored checkpoint when this attempt began. The request announces it to the node.
     pub(crate) known: Option<Arc<VerifiedCheckpoint>>,
+    /// Whether the node is a directory's, whose address means nothing to its user.
+    pub(crate) is_local: bool,
     channel: Channel,
     token: Option<MetadataValue<Ascii>>,
 }
@@ -160,6 +162,10 @@ impl Endpoints {
         self.lock().preferred = index;
     }
 
+    pub(crate) fn local_ledger(&self) -> Option<&crate::LocalLedger> {
+        self.env.local_ledger()
+    }
+
     /// Returns a channel to the node at this index, wrapping around the list.
     pub(crate) fn channel(&self, index: usize, timeout: Duration) -> NodeChannel {
         let nodes = self.lock();
@@ -173,6 +179,7 @@ impl Endpoints {
             index,
             timeout,
             known: None,
+            is_local: self.local_ledger().is_some(),
             channel: node.channel.clone(),
             token: nodes.token.clone(),
         }

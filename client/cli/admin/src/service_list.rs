@@ -20,8 +20,6 @@ pub struct Service {
     pub token_file: Option<PathBuf>,
     /// For a process without a port: the actor under which it follows the ledger.
     pub actor: Option<String>,
-    /// For a part of `candor serve`: the file that exists while it has a problem.
-    pub problem_file: Option<PathBuf>,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -38,7 +36,6 @@ impl Service {
             url: None,
             token_file: None,
             actor: None,
-            problem_file: None,
         }
     }
 }
@@ -61,11 +58,7 @@ pub fn read_beside(config: &Path) -> anyhow::Result<Option<Vec<Service>>> {
 
     let mut list: List = toml::from_str(&read_text(&path)?).with_context(invalid)?;
     for service in &mut list.service {
-        for file in service
-            .token_file
-            .iter_mut()
-            .chain(&mut service.problem_file)
-        {
+        if let Some(file) = &mut service.token_file {
             *file = config.parent().unwrap_or(Path::new("")).join(&*file);
         }
     }

@@ -42,12 +42,32 @@ pub(crate) async fn bootstrap_with_rules(
     former: Option<Former>,
     rules: u32,
 ) -> anyhow::Result<()> {
+    bootstrap_with(
+        operators,
+        keys,
+        cluster_id,
+        former,
+        rules,
+        Params::RECOMMENDED,
+    )
+    .await
+}
+
+/// Like [`bootstrap_with_rules`], with given parameters.
+pub(crate) async fn bootstrap_with(
+    operators: &[Operator],
+    keys: &KeySet,
+    cluster_id: ClusterId,
+    former: Option<Former>,
+    rules: u32,
+    params: Params,
+) -> anyhow::Result<()> {
     let mut members = Vec::new();
     for operator in operators {
         members.push(member_from_identity(operator.identity().await?)?);
     }
 
-    let genesis = encode_genesis(&members, keys, cluster_id, former, rules)?;
+    let genesis = encode_genesis(&members, keys, cluster_id, former, rules, params)?;
     let mut genesis_digest = String::new();
     for operator in operators {
         genesis_digest = operator
@@ -89,6 +109,7 @@ fn encode_genesis(
     cluster_id: ClusterId,
     former: Option<Former>,
     rules: u32,
+    params: Params,
 ) -> anyhow::Result<Vec<u8>> {
     let member = |node: &Node| {
         let cosigner = <[u8; 32]>::try_from(&node.cosigner_key[..]).with_context(|| {
@@ -108,7 +129,7 @@ fn encode_genesis(
         keys: LogKeys::of(keys),
         members,
         rules,
-        params: Params::RECOMMENDED,
+        params,
         former,
     };
     Ok(Value::Object(genesis.to_object()).to_bytes())

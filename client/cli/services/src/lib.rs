@@ -22,6 +22,8 @@ pub mod files;
 pub mod human;
 #[cfg(feature = "server")]
 mod index;
+#[doc(hidden)]
+pub mod recovery;
 pub mod secrets;
 
 /// The caller's options are invalid or contradict each other.

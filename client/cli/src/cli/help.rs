@@ -39,6 +39,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 4] = [
         "Operate",
         &[
             "serve",
+            "restore",
             "dev",
             "init",
             "node",

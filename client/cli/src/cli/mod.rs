@@ -104,6 +104,8 @@ enum Command {
     Revoke(cache::RevokeArgs),
     Role(crate::role::Arguments),
     #[cfg(feature = "server")]
+    Restore(crate::restore::Arguments),
+    #[cfg(feature = "server")]
     Serve(serve::Arguments),
     Set(cache::SetArgs),
     /// Show or send the records that wait in a spool of Python's buffered mode.
@@ -239,6 +241,8 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Record(command) => record::run(&command, output),
         Command::Reinstate(args) => cache::reinstate(&args, output),
         Command::Replay(args) => replay::run(&args, output),
+        #[cfg(feature = "server")]
+        Command::Restore(args) => crate::restore::run(args, output),
         Command::Revoke(args) => cache::revoke(&args, output),
         #[cfg(feature = "server")]
         Command::Serve(args) => serve::run(args, output),

@@ -105,12 +105,17 @@ pub(super) async fn join(cluster: &Cluster, address: &str) -> anyhow::Result<Joi
 
     let node = member_from_identity(&identity)?;
     let node_id = node.node_id;
-    let seq = leader.add_node(node).await?;
-    eprintln!("added node {node_id} as a learner (entry {seq}); waiting for it to catch up");
+    let mut seq = leader.add_node(node.clone()).await?;
+    eprintln!("added node {node_id} as a learner; waiting for it to catch up");
 
     let deadline = Instant::now() + cluster.timeout;
     let mut last_report = Instant::now();
     let voters = loop {
+        // Its entry may wait until it has caught up. The promotion reports any lasting error.
+        if seq == 0 {
+            seq = leader.add_node(node.clone()).await.unwrap_or(0);
+        }
+
         match leader.promote_node(node_id).await {
             Ok(voters) => break voters,
             Err(error) if may_promote_later(&error) && Instant::now() < deadline => {

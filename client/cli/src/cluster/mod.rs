@@ -9,6 +9,7 @@ use candor_admin::Cluster;
 use candor_admin::cluster::{POLL_INTERVAL, PROBE_TIMEOUT};
 use candor_client::operator::messages::{GetIdentityResponse, Node};
 use candor_client::{Error, Operator};
+use candor_services::recovery;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use tokio::time::Instant;
@@ -22,7 +23,6 @@ mod clock;
 mod init;
 mod policy;
 mod recover;
-mod recovery;
 mod revoke_token;
 mod status;
 mod third_parties;
@@ -131,6 +131,9 @@ Example:
         /// The policy from before the loss. It is replaced, and kept as `FILE.before-recovery`.
         #[arg(long, value_name = "FILE")]
         trust: PathBuf,
+        /// Also follow an earlier recovery that the policy lacks, as `candor backup restore` did. Repeatable.
+        #[arg(long, value_name = "ID", value_parser = parse_recovery_id)]
+        accept_recovery: Vec<String>,
     },
     /// Remove a node permanently. Its ID is never reused.
     Remove {
@@ -192,7 +195,10 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
                     fetch_policy(&cluster, trust.as_deref(), current_only, &ids, &outside).await?;
                 write_policy(&policy, out.as_deref())
             }
-            Command::Recover { trust } => recover::recover(&cluster, &trust, output).await,
+            Command::Recover {
+                trust,
+                accept_recovery,
+            } => recover::recover(&cluster, &trust, &accept_recovery, output).await,
             Command::Remove { id } => remove_node(&cluster, id, output).await,
             Command::RevokeToken(args) => revoke_token::revoke(&cluster, args, output).await,
             Command::Settle => {
@@ -316,13 +322,13 @@ async fn fetch_policy(
     let trusted = session::read_text(path)?;
     let acceptance = policy::Acceptance::ById(accepted_recoveries);
     let updated = policy::update(cluster, path, &trusted, current_only, acceptance).await?;
-    Ok(policy::with_comments(
+    Ok(recovery::with_comments(
         &outside.apply(updated.text)?,
         &trusted,
     ))
 }
 
-fn parse_recovery_id(text: &str) -> Result<String, &'static str> {
+pub(crate) fn parse_recovery_id(text: &str) -> Result<String, &'static str> {
     let is_id = text.len() == 2 * recovery::ID_BYTES && hex::decode(text).is_ok();
     if !is_id {
         return Err("expected 32 hex digits: run the command without this flag to see the ID");

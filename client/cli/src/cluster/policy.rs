@@ -7,15 +7,16 @@ use candor_client::{AnchorOptions, Error};
 use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::policy::Policy;
 use candor_ledger::signature::KeySet;
+use candor_services::recovery;
 
-use super::{Cluster, recovery};
+use super::Cluster;
 
 /// The recoveries that the policy's owner accepts.
 #[derive(Clone, Copy)]
 pub(super) enum Acceptance<'a> {
     ById(&'a [String]),
-    /// The newest, which the owner has just carried out.
-    Own,
+    /// The newest, which the owner has just carried out, and these earlier ones.
+    Own(&'a [String]),
 }
 
 pub(super) struct Updated {
@@ -61,12 +62,12 @@ pub(super) async fn update(
     let followed = recovery::follow_cluster(&cluster.source()?, &trusted, &changes).await?;
     let newest = followed.newest_id();
     let accepted_recoveries = match acceptance {
-        Acceptance::ById(ids) => ids,
-        Acceptance::Own => newest.as_slice(),
+        Acceptance::ById(ids) => ids.to_vec(),
+        Acceptance::Own(earlier) => [earlier, newest.as_slice()].concat(),
     };
     let is_recovered = !followed.recoveries.is_empty();
     if is_recovered {
-        followed.require_accepted(&trusted, accepted_recoveries)?;
+        followed.require_accepted(&trusted, &accepted_recoveries)?;
     } else if !accepted_recoveries.is_empty() {
         eprintln!("warning: --accept-recovery is ignored: no recovery is newer than `{path}`");
     }
@@ -141,62 +142,6 @@ pub(super) fn warn_if_one_node_suffices(text: &str) {
         eprintln!(
             "warning: this policy accepts the cosignature of one node. After a recovery, add nodes \
              first, and pass the earlier policy to --trust (docs/operate/recovery.md)"
-        );
-    }
-}
-
-/// Copies the comments of the old text into the new one, each above the line that it was above. Those
-/// of lines that are gone come last.
-pub(super) fn with_comments(new: &str, old: &str) -> String {
-    let mut blocks = Vec::new();
-    let mut block = Vec::new();
-    // The first line names the format.
-    for line in old.lines().skip(1).filter(|line| !line.trim().is_empty()) {
-        if line.trim_start().starts_with('#') {
-            block.push(line);
-        } else {
-            blocks.push((line_key(line), std::mem::take(&mut block)));
-        }
-    }
-
-    let mut lines = Vec::new();
-    for line in new.lines() {
-        if let Some((_, comments)) = blocks.iter_mut().find(|(key, _)| *key == line_key(line)) {
-            lines.append(comments);
-        }
-        lines.push(line);
-    }
-
-    lines.extend(blocks.into_iter().flat_map(|(_, rest)| rest).chain(block));
-    lines.join("\n") + "\n"
-}
-
-/// Returns the items of a line that stay the same when a policy is updated.
-fn line_key(line: &str) -> Vec<&str> {
-    let count = match line.split_whitespace().next() {
-        // The keyword, the origin, the suite and the three keys.
-        Some("keyset") => 6,
-        Some("pin") => 3,
-        // The keyword and the name.
-        _ => 2,
-    };
-    line.split_whitespace().take(count).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::with_comments;
-
-    #[test]
-    fn every_comment_of_the_auditor_stays_with_its_line() {
-        let old = "candor-policy v1\n# confirmed by phone\nkeyset o 1 a b c\n\n# gone\nnode n1 k\n\
-                   # two of three\ngroup  nodes 2 n1 n2 n3\n# the end\n";
-        let new = "candor-policy v2\nkeyset o 1 a b c until 6\nkeyset o 1 d e f\n\
-                   group nodes 2 n2 n3\n";
-        assert_eq!(
-            with_comments(new, old),
-            "candor-policy v2\n# confirmed by phone\nkeyset o 1 a b c until 6\nkeyset o 1 d e f\n\
-             # two of three\ngroup nodes 2 n2 n3\n# gone\n# the end\n"
         );
     }
 }

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context as _, bail, ensure};
+use candor_services::recovery::with_comments;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -16,6 +17,7 @@ use crate::common::session::read_text;
 pub(super) async fn recover(
     cluster: &Cluster,
     trust: &Path,
+    earlier: &[String],
     output: Output,
 ) -> anyhow::Result<ExitCode> {
     let trusted = read_text(trust)?;
@@ -28,8 +30,8 @@ pub(super) async fn recover(
         }
     }
 
-    let updated = policy::update(cluster, trust, &trusted, false, Acceptance::Own).await?;
-    let text = policy::with_comments(&updated.text, &trusted);
+    let updated = policy::update(cluster, trust, &trusted, false, Acceptance::Own(earlier)).await?;
+    let text = with_comments(&updated.text, &trusted);
     if text != trusted {
         // A backup that ends before the recovery verifies only under the old policy.
         let mut old = trust.as_os_str().to_owned();

@@ -38,11 +38,21 @@ pub(crate) fn close() {
     if let Some(ledger) = OPENED.get() {
         // The server also ends without this.
         let _ = wait_for(ledger.close());
+    }
+}
 
-        let file = parent(&ledger.config_file()).join(LedgerDirectory::BACKUP_PROBLEM);
-        if let Ok(problem) = std::fs::read_to_string(file) {
-            eprintln!("warning: the ledger's backup has a problem: {problem}");
+/// Returns the path of a configuration as it is served. A read-only directory is served from a copy.
+pub(crate) fn served_path(config: PathBuf) -> PathBuf {
+    let Some(served) = OPENED.get().map(LocalLedger::config_file) else {
+        return config;
+    };
+
+    let is_copy = served.with_file_name(LedgerDirectory::READ_ONLY).exists();
+    match config.file_name() {
+        Some(name) if is_copy && LedgerDirectory::exists_beside(&config) => {
+            served.with_file_name(name)
         }
+        _ => config,
     }
 }
 

@@ -97,7 +97,7 @@ impl Connection {
     pub(crate) fn file(&self) -> anyhow::Result<PathBuf> {
         let file = find_config(self.config.as_deref())?;
         local_ledger::open_beside(&file)?;
-        Ok(file)
+        Ok(local_ledger::served_path(file))
     }
 
     /// Whether there is a client configuration.

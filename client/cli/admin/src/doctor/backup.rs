@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::Context as _;
 use candor_ledger::time::Micros;
 use candor_services::backup::{self, Location};
-use candor_storage::Storage;
 
 use super::report::{Check, Finding, Status};
 use super::{Installation, age, format_roughly, now};
@@ -39,10 +38,18 @@ struct Routine {
     action: &'static str,
 }
 
-pub(super) async fn check(installation: &Installation<'_>) -> anyhow::Result<Vec<Finding>> {
-    let (name, times) = match &installation.options.backup {
+pub(super) async fn check(
+    installation: &Installation<'_>,
+    location: Option<&str>,
+) -> anyhow::Result<Vec<Finding>> {
+    let (name, times) = match location {
         Some(location) => {
-            let read = async { backup::status(&Storage::open(location, false)?).await };
+            let read = async {
+                let root = Location::open(location, None, false)?;
+                // The comparison below says why the cluster has no branch.
+                let branch = backup::own_branch(&root, &installation.cluster.source()?).await;
+                backup::status(branch.as_ref().unwrap_or(&root).storage()).await
+            };
             let name = format!("`{location}`");
             let Some(status) = read.await.with_context(|| format!("cannot read {name}"))? else {
                 return Ok(vec![
@@ -69,7 +76,7 @@ pub(super) async fn check(installation: &Installation<'_>) -> anyhow::Result<Vec
         ),
     };
 
-    if times.created.is_none() && installation.options.backup.is_none() {
+    if times.created.is_none() && location.is_none() {
         let message = "no backup has reported to the nodes since they started";
         let action = "pass --backup LOCATION; if there is none, see docs/operate/backup.md";
         return Ok(vec![Check::Backup.unknown(message, action)]);

@@ -18,12 +18,15 @@ mod backup;
 mod bucket;
 mod certificates;
 mod clients;
+mod directory;
 mod feed;
 mod nodes;
 mod outside;
 mod report;
 mod services;
 
+#[doc(hidden)]
+pub use directory::Directory;
 use nodes::Nodes;
 pub use report::{Check, Finding, Report, Status};
 
@@ -62,11 +65,23 @@ struct Installation<'a> {
     options: &'a Options<'a>,
     cluster: &'a Cluster,
     nodes: Nodes,
+    directory: Option<&'a Directory>,
 }
 
 /// Runs all checks that are not skipped. It changes nothing.
 pub async fn run(cluster: &Cluster, options: &Options<'_>) -> Report {
+    run_for(None, cluster, options).await
+}
+
+/// Like [`run`]. A ledger's directory needs no further node and no witness, but a current backup.
+#[doc(hidden)]
+pub async fn run_for(
+    directory: Option<&Directory>,
+    cluster: &Cluster,
+    options: &Options<'_>,
+) -> Report {
     let installation = Installation {
+        directory,
         options,
         cluster,
         nodes: Nodes::query(cluster).await,
@@ -76,13 +91,19 @@ pub async fn run(cluster: &Cluster, options: &Options<'_>) -> Report {
 
 impl Installation<'_> {
     async fn run_checks(&self) -> Vec<Finding> {
-        let mut findings = self.nodes.findings(self.options.skip);
+        let mut findings = self
+            .nodes
+            .findings(self.options.skip, self.directory.is_some());
         if let Some(tls) = &self.cluster.tls {
             findings.extend(certificates::check_files(tls));
         }
 
+        let backup = match self.directory {
+            Some(directory) => directory.check_backup(self).boxed_local(),
+            None => backup::check(self, self.options.backup).boxed_local(),
+        };
         let mut checks = vec![
-            self.run_check(Check::Backup, backup::check(self).boxed_local()),
+            self.run_check(Check::Backup, backup),
             self.run_check(Check::Anchor, outside::check_anchor(self).boxed_local()),
             self.run_check(
                 Check::Witnesses,
@@ -121,7 +142,11 @@ impl Installation<'_> {
             let work = services::check_url(self, url).boxed_local();
             checks.push(self.run_check(Check::Services, work));
         }
-        findings.extend(services::check_list(self.options));
+        if self.directory.is_some() && self.options.services.is_none() {
+            findings.push(Check::Services.ok("only programs open this directory"));
+        } else {
+            findings.extend(services::check_list(self.options));
+        }
 
         findings.extend(join_all(checks).await.into_iter().flatten());
         findings

@@ -118,19 +118,22 @@ impl Nodes {
         self.statuses().filter_map(|status| status.health.as_ref())
     }
 
-    pub(super) fn findings(&self, skipped: &[Check]) -> Vec<Finding> {
+    pub(super) fn findings(&self, skipped: &[Check], is_directory: bool) -> Vec<Finding> {
         let mut findings: Vec<_> = self
             .0
             .iter()
             .flat_map(|probe| probe.findings(skipped))
             .collect();
         if let Some(view) = self.newest_status() {
-            findings.extend([self.check_membership(view), self.check_rules(view)]);
+            findings.extend([
+                self.check_membership(view, is_directory),
+                self.check_rules(view),
+            ]);
         }
         findings
     }
 
-    fn check_membership(&self, view: &GetStatusResponse) -> Finding {
+    fn check_membership(&self, view: &GetStatusResponse, is_directory: bool) -> Finding {
         let voters = view.members.iter().filter(|member| member.voter).count();
         let responding = self.statuses().count();
         let members = view.members.len();
@@ -145,6 +148,7 @@ impl Nodes {
                 state,
                 "start the missing nodes, and stop those that were removed",
             ),
+            Some(_) if is_directory && members == 1 => Check::Nodes.ok("one node, on this machine"),
             Some(_) if voters < VOTERS_MIN.max(members) => Check::Nodes.warning(
                 state,
                 "run `candor cluster add` until there are at least three, and all may vote; the \

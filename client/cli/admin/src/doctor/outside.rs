@@ -12,7 +12,7 @@ use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 use candor_storage::Storage;
 
-use super::report::{Check, Finding};
+use super::report::{Check, Finding, Status};
 use super::{Installation, age, format_roughly, now};
 
 /// The stored heads that are searched for a witness's cosignature.
@@ -64,7 +64,13 @@ pub(super) async fn check_anchor(installation: &Installation<'_>) -> anyhow::Res
         findings.push(Check::Anchor.failed(message, READ_LOG));
     }
 
-    if findings.is_empty() && installation.options.anchors.is_none() {
+    let is_optional = installation.directory.is_some() && ledger.policy.witnesses().is_empty();
+    if findings.is_empty() && is_optional {
+        findings.push(Check::Anchor.skipped(
+            "the ledger has no witnessed head and no time stamp",
+            "optional: docs/guides/anchoring.md",
+        ));
+    } else if findings.is_empty() && installation.options.anchors.is_none() {
         findings.push(Check::Anchor.unknown(
             "the ledger has no witnessed head and no time stamp",
             "pass --anchors if the anchor only writes daily anchors; otherwise see \
@@ -125,7 +131,11 @@ pub(super) async fn check_witnesses(
     if policy.witnesses().is_empty() {
         return Ok(vec![if heads.is_empty() {
             let message = "nobody outside the operator cosigns this ledger";
-            Check::Witnesses.warning(message, "add a witness: docs/guides/anchoring.md")
+            let status = match installation.directory {
+                Some(_) => Status::Skipped,
+                None => Status::Warning,
+            };
+            Check::Witnesses.problem(status, message, "add a witness: docs/guides/anchoring.md")
         } else {
             let message = "the policy names no witness, so no cosignature can be verified";
             Check::Witnesses.unknown(message, "pass the auditors' policy to --trust")

@@ -62,15 +62,6 @@ pub(super) async fn check_listed(
 ) -> anyhow::Result<Vec<Finding>> {
     let check = check_of(service);
     let name = format!("the {} on {}", service.role, service.host);
-    if let Some(file) = &service.problem_file {
-        // A missing file shows nothing. The backup's reports to the nodes are checked anyway.
-        if !file.try_exists()? {
-            return Ok(Vec::new());
-        }
-        let message = format!("{name}: {}", read_text(file)?);
-        return Ok(vec![check.failed(message, "see docs/guides/serve.md")]);
-    }
-
     match (&service.url, &service.actor) {
         (Some(url), _) => {
             let token = service

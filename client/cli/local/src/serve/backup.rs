@@ -1,25 +1,23 @@
 //! Remembers where a directory is backed up.
 //!
-//! A copy that wrote to the same backup would make it unusable for the original. So the location is
-//! kept in `data`, which a restore lacks, and holds only for the directory that it was given to.
+//! A copy of its files would write to the same branch. So the location holds only for the directory
+//! that it was given to.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use candor_services::anchor::Destination;
-use candor_services::backup::Location;
+use candor_services::anchor::{self, Destination};
+use candor_services::backup::{DirectoryId, Location};
 use candor_services::files::read_text;
 use candor_storage::file;
 use serde::{Deserialize, Serialize};
 
-use super::layout::BACKUP;
+use super::layout::{ANCHOR_CONFIG, BACKUP};
 
 #[derive(Deserialize, Serialize)]
 struct Remembered {
     location: String,
-    /// The result of [`directory_identity`].
-    directory: String,
+    directory: DirectoryId,
 }
 
 /// Checks a backup's location, and returns it in a form that needs no working directory.
@@ -35,33 +33,45 @@ pub(super) fn open(location: &str) -> anyhow::Result<String> {
     Ok(path.to_owned())
 }
 
-/// Remembers a given location, or recalls the last one.
-pub(super) fn destination(given: Option<String>) -> anyhow::Result<Destination> {
-    if let Some(location) = given {
-        let remembered = Remembered {
-            location,
-            directory: directory_identity()?,
-        };
-        file::replace(Path::new(BACKUP), toml::to_string(&remembered)?)
-            .with_context(|| format!("cannot write `{BACKUP}`"))?;
-        return Ok(Destination::Given(remembered.location));
+/// Returns where the directory at this path is backed up, even if an older copy has taken its place.
+pub fn backup_location(directory: &Path) -> anyhow::Result<Option<String>> {
+    if let Some(own) = anchor::backup_location(&directory.join(ANCHOR_CONFIG))? {
+        return Ok(Some(own));
     }
 
-    if !Path::new(BACKUP).try_exists()? {
-        return Ok(Destination::None);
-    }
-    Ok(match recall() {
-        Ok(location) => Destination::Remembered(location),
-        Err(error) => Destination::Unusable(format!("nothing is backed up: {error:#}")),
-    })
+    let path = directory.canonicalize()?;
+    let remembered = read(directory)?.filter(|remembered| remembered.directory.path == path);
+    Ok(remembered.map(|remembered| remembered.location))
 }
 
-fn recall() -> anyhow::Result<String> {
-    let remembered: Remembered = toml::from_str(&read_text(Path::new(BACKUP))?)
-        .with_context(|| format!("cannot read `{BACKUP}`"))?;
-    let location = remembered.location;
+/// Remembers a given location, or recalls the last one.
+pub(super) fn destination(given: Option<String>) -> anyhow::Result<Destination> {
+    let Some(location) = given else {
+        return Ok(recall().unwrap_or_else(|error| {
+            Destination::Unusable(format!("nothing is backed up: {error:#}"))
+        }));
+    };
+
+    let remembered = Remembered {
+        location,
+        directory: DirectoryId::of(Path::new("."))?,
+    };
+    file::replace(Path::new(BACKUP), toml::to_string(&remembered)?)
+        .with_context(|| format!("cannot write `{BACKUP}`"))?;
+    Ok(Destination::Given(remembered.location))
+}
+
+fn recall() -> anyhow::Result<Destination> {
+    let here = Path::new(".");
+    let Some(Remembered {
+        location,
+        directory,
+    }) = read(here)?
+    else {
+        return Ok(Destination::None);
+    };
     ensure!(
-        remembered.directory == directory_identity()?,
+        directory == DirectoryId::of(here)?,
         "this directory was moved or copied. Only if the original is gone, pass \
          `--backup {location}` to `candor serve` again"
     );
@@ -69,15 +79,15 @@ fn recall() -> anyhow::Result<String> {
     // A disk that is not mounted must not get a new backup in its place.
     let create = false;
     Location::open(&location, None, create)?;
-    Ok(location)
+    Ok(Destination::Remembered(location))
 }
 
-/// A copy has another path, or on another machine most likely another inode.
-fn directory_identity() -> anyhow::Result<String> {
-    let path = std::env::current_dir()?;
-    Ok(format!(
-        "{}, inode {}",
-        path.display(),
-        path.metadata()?.ino()
-    ))
+fn read(directory: &Path) -> anyhow::Result<Option<Remembered>> {
+    let path = directory.join(BACKUP);
+    if !path.try_exists()? {
+        return Ok(None);
+    }
+    toml::from_str(&read_text(&path)?)
+        .map(Some)
+        .with_context(|| format!("cannot read `{BACKUP}`"))
 }

@@ -13,8 +13,8 @@ use candor_storage::file;
 use super::layout::{
     ADMINISTRATOR_CLIENT, ADMINISTRATOR_TOKEN, ANCHOR_CLIENT, ANCHOR_CONFIG, ANCHOR_TOKEN, CA,
     CERTIFICATE, CERTIFICATE_KEY, CLIENT_CONFIG, CLIENT_TOKEN, DATA, GATEWAY_CLIENT,
-    GATEWAY_CONFIG, GATEWAY_TOKEN, LOG_KEY, NODE_CONFIG, OPERATOR_CLIENT, OPERATOR_TOKEN,
-    OPERATORS, POLICY, TENANT, TENANT_KEY, TOKENS,
+    GATEWAY_CONFIG, GATEWAY_TOKEN, LOG_KEY, NODE_CONFIG, NODE_DATA, OPERATOR_CLIENT,
+    OPERATOR_TOKEN, OPERATORS, POLICY, TENANT, TENANT_KEY, TOKENS,
 };
 use crate::nodes::ports;
 
@@ -63,6 +63,90 @@ pub(super) fn write() -> anyhow::Result<()> {
         config.save(name)?;
     }
     Ok(())
+}
+
+/// Makes a restored directory use its own `data`. The original may still use another place.
+pub(super) fn keep_data_inside(directory: &Path) -> anyhow::Result<()> {
+    for (name, header, key, folder) in [
+        (NODE_CONFIG, "[node]", "folder", "node"),
+        (GATEWAY_CONFIG, "", "folder", "gateway"),
+        (ANCHOR_CONFIG, "", "state", "anchor"),
+    ] {
+        edit(
+            &directory.join(name),
+            header,
+            key,
+            &format!("\"{DATA}/{folder}\""),
+        )?;
+    }
+
+    // Another spelling of the key, or a variable, would lead the recovery to the original.
+    let folder = candor_node::process::Settings::read(&directory.join(NODE_CONFIG))?.folder;
+    anyhow::ensure!(
+        folder == directory.join(NODE_DATA),
+        "`node.folder` is set to `{}`",
+        folder.display()
+    );
+    Ok(())
+}
+
+pub(super) fn set_node_id(config: &Path, id: u64) -> anyhow::Result<()> {
+    edit(config, "[node]", "id", &id.to_string())
+}
+
+fn edit(path: &Path, header: &str, key: &str, value: &str) -> anyhow::Result<()> {
+    let mut config = ConfigText(read_text(path)?);
+    config.set(header, key, value);
+    Ok(file::replace(path, config.0)?)
+}
+
+/// Returns the keys that the owner has added or changed, for each file that has any. Their values
+/// may be secret.
+pub(super) fn edited_keys(directory: &Path) -> anyhow::Result<Vec<(&'static str, Vec<String>)>> {
+    // The server or a deployment chooses these, or takes them over.
+    const MANAGED: [&str; 10] = [
+        "endpoints",
+        "index",
+        "index.listen",
+        "keys.log",
+        "listen.client",
+        "listen.http",
+        "listen.peer",
+        "node.id",
+        "permanent_fields",
+        "tenant_key_file",
+    ];
+
+    let mut edited = Vec::new();
+    for (name, template) in [
+        (NODE_CONFIG, node_template()),
+        (GATEWAY_CONFIG, gateway_template()),
+        (ANCHOR_CONFIG, anchor_template()),
+        (CLIENT_CONFIG, owner_template()),
+    ] {
+        let original = flatten("", toml::from_str(&template)?);
+        let mut settings = flatten("", toml::from_str(&read_text(&directory.join(name))?)?);
+        settings.retain(|setting| {
+            !original.contains(setting) && !MANAGED.contains(&setting.0.as_str())
+        });
+        if !settings.is_empty() {
+            edited.push((name, settings.into_iter().map(|(key, _)| key).collect()));
+        }
+    }
+    Ok(edited)
+}
+
+fn flatten(prefix: &str, table: toml::Table) -> Vec<(String, toml::Value)> {
+    let mut settings = Vec::new();
+    for (key, value) in table {
+        match value {
+            toml::Value::Table(inner) if !inner.is_empty() => {
+                settings.extend(flatten(&format!("{prefix}{key}."), inner));
+            }
+            value => settings.push((format!("{prefix}{key}"), value)),
+        }
+    }
+    settings
 }
 
 /// Returns `None` for an invalid file too, which its own reader then reports.

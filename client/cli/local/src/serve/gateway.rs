@@ -5,12 +5,11 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail};
 use candor_admin::service_list::{self, Service};
-use candor_client::LedgerDirectory;
 use candor_gateway::{CacheMode, RouteSettings, Settings};
 
 use super::layout::{CLIENT_TOKEN, GATEWAY_CONFIG};
 
-/// Tells `candor doctor` where the gateway should be, and where to learn of the backup.
+/// Tells `candor doctor` where the gateway should be.
 pub(super) fn list_for_doctor(settings: &Settings) -> anyhow::Result<()> {
     let mut address = settings.listen;
     if address.ip().is_unspecified() {
@@ -23,10 +22,7 @@ pub(super) fn list_for_doctor(settings: &Settings) -> anyhow::Result<()> {
         gateway.url = Some(format!("http://{address}/readyz"));
     }
 
-    let mut backup = Service::new("backup", "this machine");
-    backup.problem_file = Some(LedgerDirectory::BACKUP_PROBLEM.into());
-
-    let text = service_list::to_text(&[gateway, backup])?;
+    let text = service_list::to_text(&[gateway])?;
     candor_storage::file::replace(Path::new(service_list::FILE), text)
         .with_context(|| format!("cannot write `{}`", service_list::FILE))
 }

@@ -9,7 +9,7 @@ use candor_gateway::Journal;
 use candor_services::files::read_text;
 use candor_storage::file;
 
-use super::{layout, locks};
+use super::{backup_location, configs, keys, layout, locks};
 
 /// A ledger that nobody can serve for as long as this process runs.
 pub struct Handover {
@@ -31,6 +31,16 @@ impl Handover {
             "`{name}` is in use: stop `candor serve`, and the programs that have it open"
         );
 
+        for (marker, state) in [
+            (layout::BEHIND, "is older than its backup"),
+            (layout::RESTORING, "is not restored completely"),
+        ] {
+            ensure!(
+                !root.join(marker).exists(),
+                "`{name}` {state}: run `candor restore` first"
+            );
+        }
+
         let journal = candor_gateway::Settings::read(&root.join(layout::GATEWAY_CONFIG))?.folder;
         if journal.exists() {
             let backlog = Journal::read_backlog(&journal)?;
@@ -44,6 +54,43 @@ impl Handover {
         let ledger = describe(root)?;
         let root = root.to_owned();
         Ok((Self { root }, ledger))
+    }
+
+    /// Returns a warning for each setting of the directory that the deployment does not get.
+    #[doc(hidden)]
+    pub fn left_behind(&self, backup_to: Option<&str>) -> anyhow::Result<Vec<String>> {
+        let mut warnings = Vec::new();
+        for (name, keys) in configs::edited_keys(&self.root)? {
+            warnings.push(format!(
+                "these settings of `{}` are not carried over: {}. Add those that you need to \
+                 `operator/deployment.toml`, and run `candor init` again",
+                self.root.join(name).display(),
+                keys.join(", ")
+            ));
+            if keys.iter().any(|key| key == "archive.location") {
+                warnings.push("the archive has the only copy of old entries: set `[node.archive]` before any node starts".to_owned());
+            }
+        }
+
+        for file in keys::console_settings(&self.root)? {
+            warnings.push(format!(
+                "`{file}` is not carried over: copy it to the new console"
+            ));
+        }
+        if let Some(location) = backup_location(&self.root)?
+            && backup_to != Some(&location)
+        {
+            warnings.push(format!(
+                "the backup in `{location}` ends here, and no later erasure reaches it: delete it \
+                 once the cluster has its own"
+            ));
+        }
+        if self.root.join(layout::RECIPIENT).exists() {
+            warnings.push(
+                "the recovery key does not restore a cluster: keep the offline files".to_owned(),
+            );
+        }
+        Ok(warnings)
     }
 
     /// Keeps the directory from being served again, which would fork the ledger.

@@ -9,6 +9,10 @@ pub(super) const TENANT_KEY: &str = "tenant.key";
 /// Written last in a first start, so it marks the ledger as initialized.
 pub(super) const POLICY: &str = "policy";
 
+/// Where a new recovery key waits for its owner to take it away.
+pub(super) const RECOVERY_KEY: &str = "recovery.key";
+pub(super) const RECIPIENT: &str = "services/recovery.recipient";
+
 pub(super) const TOKENS: &str = "tokens";
 pub(super) const CLIENT_TOKEN: &str = "token";
 pub(super) const OPERATOR_TOKEN: &str = "operator.token";
@@ -34,6 +38,15 @@ pub(super) const ANCHOR_CLIENT: &str = ".anchor-client.toml";
 
 pub(super) const DATA: &str = "data";
 pub(super) const BACKUP: &str = "data/backup.toml";
+pub(super) const NODE_DATA: &str = "data/node";
+/// The identity of the directory that last wrote.
+pub(super) const WRITER: &str = "data/writer.json";
+/// Exists from a server's first write until everything is sealed and backed up.
+pub(super) const UNFINISHED: &str = "data/unfinished";
+/// Exists once the backup was found to have all of this directory's entries, and more.
+pub(super) const BEHIND: &str = "data/behind-backup";
+/// The directory in which a restore is prepared. It exists until that is complete.
+pub(super) const RESTORING: &str = ".restoring";
 pub(super) const CONSOLE_DATA: &str = "data/console";
 pub(super) const LOG: &str = "serve.log";
 /// Names the deployment that has taken the ledger over.

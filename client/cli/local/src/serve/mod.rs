@@ -4,35 +4,50 @@
 //! A server takes over its process: it changes the working directory, and keeps its locks until
 //! the process ends. [`candor_client::LocalLedger`] is the clients' side.
 
-use std::fs::File;
 use std::io::{self, IsTerminal as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use candor_client::{DirectoryLock, LedgerDirectory};
+use anyhow::{bail, ensure};
+use candor_client::LedgerDirectory;
 use candor_gateway::Settings;
 use candor_runtime::stop_signal;
-use candor_services::anchor::{self, Destination, DirectoryBackup};
+use candor_services::anchor::Destination;
+use candor_services::backup::{Location, status};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
 pub use self::handover::Handover;
+use self::node::Node;
+pub use self::on_demand::run_on_demand;
+use self::writing::{Mode, with_anchor};
+#[doc(hidden)]
+pub use self::{
+    backup::backup_location,
+    keys::{create_recovery_key, has_recovery_key},
+    on_demand::close_inherited_descriptors,
+    restore::{RestoreOptions, Restored, restore},
+};
 use crate::dev::programs;
 
 mod backup;
 mod configs;
 mod console;
 mod credentials;
+mod defaults;
 mod gateway;
 mod handover;
+mod keys;
 mod layout;
 mod locks;
 mod node;
+mod on_demand;
+mod restore;
+mod writing;
 
-/// A start empties a log that has grown beyond this.
-const LOG_LEN_MAX: u64 = 1 << 20;
+const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The flags of `candor serve`.
 #[derive(Debug, Default)]
@@ -54,6 +69,10 @@ pub struct Started {
     pub has_console: bool,
     /// The location of `--backup`, from this start or an earlier one.
     pub backup: Option<String>,
+    /// Whether the backup gets the directory's keys.
+    pub has_recovery_key: bool,
+    /// Whether the recovery key is still in the directory.
+    pub holds_recovery_key: bool,
 }
 
 /// Serves until SIGTERM or Ctrl-C, or until its terminal closes.
@@ -76,11 +95,25 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
     gateway::check_address(gateway.listen)?;
     gateway::list_for_doctor(&gateway)?;
 
-    let services = async {
+    let services = async |node: &Node| {
         let destination = backup::destination(backup)?;
+        node.gate.wake();
+        writing::decide(node).await?;
+        if let Some(message) = node.gate.refusal() {
+            bail!(message);
+        }
+
         let backup = match &destination {
-            Destination::Given(to) | Destination::Remembered(to) => Some(to.clone()),
-            Destination::None | Destination::Unusable(_) => None,
+            Destination::Given(to) => {
+                create_key_for_new_backup(to).await?;
+                Some(to.clone())
+            }
+            Destination::Remembered(to) => Some(to.clone()),
+            Destination::Unusable(reason) => {
+                writing::warn(reason);
+                None
+            }
+            Destination::None => None,
         };
         let ready = locks::announce_ready(&directory).await?;
 
@@ -94,6 +127,8 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
                     address,
                     gateway,
                     has_console: console.is_some(),
+                    has_recovery_key: Path::new(layout::RECIPIENT).exists(),
+                    holds_recovery_key: Path::new(layout::RECOVERY_KEY).exists(),
                     backup,
                 });
                 if let Some(command) = console {
@@ -105,44 +140,22 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
             // A client that comes during the last copy waits for the next server.
             Ok(ready.unlock()?)
         };
-        let is_on_demand = false;
-        with_anchor(destination, is_on_demand, serving).await
+        with_anchor(node, destination, Mode::Foreground, serving).await
     };
-    node::run_during(Box::pin(services)).await
+    Box::pin(node::run_during(services)).await
 }
 
-/// Runs the node and the anchor for as long as some client has the ledger open. Returns at once if
-/// another process serves it. `log_to` gets the file for this process's log.
-pub async fn run_on_demand(directory: &Path, log_to: impl FnOnce(File)) -> anyhow::Result<()> {
-    // The client has created it. If it is gone again, nobody wants a new ledger there.
-    if !LedgerDirectory::exists(directory) {
+/// The owner of an existing backup has chosen its place for a backup without keys.
+async fn create_key_for_new_backup(location: &str) -> anyhow::Result<()> {
+    if Path::new(layout::RECIPIENT).exists() || Path::new(layout::RECOVERY_KEY).exists() {
         return Ok(());
     }
 
-    let directory = Arc::new(LedgerDirectory::open(directory)?);
-    if !locks::hold_until_exit(&directory, DirectoryLock::Server, Duration::ZERO).await? {
-        return Ok(());
+    let location = Location::open(location, None, false)?;
+    if let Ok(Ok(None)) = tokio::time::timeout(LOOK_TIMEOUT, status(location.storage())).await {
+        create_recovery_key(Path::new("."))?;
     }
-
-    prepare(&directory)?;
-    log_to(open_log()?);
-    let services = async {
-        let stop = stop_signal()?;
-        let serving = async {
-            let ready = locks::announce_ready(&directory).await?;
-            tokio::select! {
-                unneeded = locks::wait_until_unneeded(&directory, &ready) => unneeded,
-                () = stop => Ok(()),
-            }
-        };
-        let is_on_demand = true;
-        with_anchor(backup::destination(None)?, is_on_demand, serving).await
-    };
-
-    // The client that reads standard error may be gone by now.
-    node::run_during(Box::pin(services))
-        .await
-        .inspect_err(|error| tracing::error!("{error:#}"))
+    Ok(())
 }
 
 /// Enters the directory, and writes the files that it lacks.
@@ -152,7 +165,13 @@ fn prepare(directory: &Arc<LedgerDirectory>) -> anyhow::Result<()> {
     locks::exit_when_moved(Arc::clone(directory));
 
     handover::refuse_if_moved()?;
+    ensure!(
+        !Path::new(layout::RESTORING).exists(),
+        "its restore is not complete: run `candor restore` again"
+    );
     credentials::create_missing()?;
+    // The directory itself may be a mount that others can enter.
+    candor_storage::file::create_private_directory(Path::new(layout::DATA))?;
     configs::write()
 }
 
@@ -177,40 +196,4 @@ fn stop_request() -> io::Result<impl Future<Output = ()>> {
             () = terminal_closed => {}
         }
     })
-}
-
-/// Runs the anchor during `serving`, and until the backup has what that recorded.
-async fn with_anchor(
-    destination: Destination,
-    is_on_demand: bool,
-    serving: impl Future<Output = anyhow::Result<()>>,
-) -> anyhow::Result<()> {
-    let backup = DirectoryBackup {
-        destination,
-        client: layout::OPERATOR_CLIENT.into(),
-        problem_file: LedgerDirectory::BACKUP_PROBLEM.into(),
-        is_on_demand,
-    };
-
-    // The anchor reads its configuration first, so that a client sees an error in it.
-    let mut served = Ok(());
-    let stop = Box::pin(async { served = serving.await });
-    Box::pin(anchor::run_directory(
-        Path::new(layout::ANCHOR_CONFIG),
-        &backup,
-        stop,
-    ))
-    .await?;
-    served
-}
-
-fn open_log() -> anyhow::Result<File> {
-    let log = File::options()
-        .create(true)
-        .append(true)
-        .open(layout::LOG)?;
-    if log.metadata()?.len() > LOG_LEN_MAX {
-        log.set_len(0)?;
-    }
-    Ok(log)
 }

@@ -10,25 +10,35 @@ use candor_client::operator::{AlarmCode, NodeStatus};
 use candor_client::{Client, Connection, KeyRing, Operator};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::ClusterId;
+use candor_ledger::rules::RULES_NEWEST;
 use candor_ledger::signature::SigningKeys;
-use candor_node::process::{self, Settings};
+use candor_node::env::gate::WriteGate;
+use candor_node::process;
 use candor_services::secrets::read_secret;
 use candor_storage::file;
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use super::layout;
+use super::{defaults, layout};
+use crate::bootstrap::bootstrap_with;
 use crate::provision::register_key;
-use crate::{WAIT_TIMEOUT, bootstrap, member_from_identity};
+use crate::{WAIT_TIMEOUT, member_from_identity};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The running node, as its operator reaches it.
+pub(super) struct Node {
+    pub(super) cluster: Cluster,
+    pub(super) operator: Operator,
+    pub(super) gate: WriteGate,
+}
+
 /// Runs `work` once the node leads, and then stops the node.
 pub(super) async fn run_during(
-    work: impl Future<Output = anyhow::Result<()>>,
+    work: impl AsyncFnOnce(&Node) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let settings = Settings::read(Path::new(layout::NODE_CONFIG))?;
+    let settings = defaults::node_settings()?;
     // An empty node would sign a second history with the same keys.
     let has_data = settings
         .folder
@@ -36,9 +46,15 @@ pub(super) async fn run_during(
         .is_ok_and(|mut files| files.next().is_some());
     ensure!(
         has_data || !Path::new(layout::POLICY).exists(),
-        "the records in `{}` are missing: restore a backup (docs/guides/serve.md)",
+        "the records in `{}` are missing: restore a backup with `candor restore` (docs/guides/serve.md)",
         settings.folder.display()
     );
+
+    // A first start and a recovery must write before the node can serve anything.
+    let gate = WriteGate::default();
+    if !Path::new(layout::POLICY).exists() || settings.folder.join("alone").exists() {
+        gate.open();
+    }
 
     let address = settings.config.listen.client.to_string();
     let (stop, stopped) = oneshot::channel::<()>();
@@ -46,11 +62,11 @@ pub(super) async fn run_during(
         // Nothing is ever sent: dropping the sender is the signal.
         let _ = stopped.await;
     };
-    let mut node = tokio::spawn(process::run_until(settings, stopped));
+    let mut node = tokio::spawn(process::run_behind(Some(gate.clone()), settings, stopped));
 
     let work = async {
-        make_ready(&address).await?;
-        work.await
+        let node = make_ready(&address, gate).await?;
+        Box::pin(work(&node)).await
     };
     let outcome = tokio::select! {
         outcome = work => outcome,
@@ -65,7 +81,7 @@ pub(super) async fn run_during(
     outcome
 }
 
-async fn make_ready(address: &str) -> anyhow::Result<()> {
+async fn make_ready(address: &str, gate: WriteGate) -> anyhow::Result<Node> {
     let cluster = Cluster {
         nodes: vec![address.to_owned()],
         token: read_secret(Path::new(layout::OPERATOR_TOKEN))?
@@ -92,10 +108,14 @@ async fn make_ready(address: &str) -> anyhow::Result<()> {
 
     if is_first_start {
         let policy = operator.policy().await?;
-        register_key(&owner_client(cluster, address, &policy)?).await?;
+        register_key(&owner_client(&cluster, address, &policy)?).await?;
         file::replace(Path::new(layout::POLICY), policy)?;
     }
-    Ok(())
+    Ok(Node {
+        cluster,
+        operator,
+        gate,
+    })
 }
 
 /// Other alarms, such as a full disk, do not pass by themselves, and are reported by the calls.
@@ -116,7 +136,16 @@ async fn initialize(operator: &Operator) -> anyhow::Result<()> {
     let id = digest
         .first_chunk()
         .expect("invariant: a digest is longer than an ID");
-    bootstrap(std::slice::from_ref(operator), keys, ClusterId(*id)).await
+    let operators = std::slice::from_ref(operator);
+    bootstrap_with(
+        operators,
+        keys,
+        ClusterId(*id),
+        None,
+        RULES_NEWEST,
+        defaults::PARAMS,
+    )
+    .await
 }
 
 /// Tells the membership about new ports, because `candor doctor` and backups look there.
@@ -147,13 +176,14 @@ async fn update_address(
 }
 
 /// Returns the client of `client.toml`, which cannot be read before the policy is stored.
-fn owner_client(cluster: Cluster, address: &str, policy: &str) -> anyhow::Result<Client> {
+fn owner_client(cluster: &Cluster, address: &str, policy: &str) -> anyhow::Result<Client> {
     let ring = KeyRing::parse_secret_text(&read_secret(Path::new(layout::TENANT_KEY))?)?;
     let builder = Client::builder()
         .endpoint(format!("https://{address}"))
         .tls(
             cluster
                 .tls
+                .clone()
                 .context("the CA's certificate is not configured")?,
         )
         .tenant(layout::TENANT)

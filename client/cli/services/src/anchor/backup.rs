@@ -15,6 +15,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::config::{self, Config};
+use super::directory::DirectoryBackup;
 use crate::backup::continuous::{self, Settings, State, Step};
 use crate::backup::{Options, Retention};
 
@@ -30,23 +31,31 @@ pub(super) struct Backup {
     state: watch::Receiver<State>,
     wait_max: Duration,
     copy_wanted: Arc<Notify>,
+    last_generation_wanted: Arc<Notify>,
 }
 
 impl Backup {
-    pub(super) fn start(config: &Config, backup: &config::Backup) -> anyhow::Result<Self> {
+    pub(super) fn start(
+        config: &Config,
+        backup: &config::Backup,
+        directory: Option<&DirectoryBackup>,
+    ) -> anyhow::Result<Self> {
         let in_state = || config.state.join("scratch");
         let scratch = backup.scratch.clone().unwrap_or_else(in_state);
         candor_storage::file::create_private_directory(&scratch)
             .with_context(|| format!("cannot create `{}`", scratch.display()))?;
 
         let copy_wanted = Arc::new(Notify::new());
+        let last_generation_wanted = Arc::new(Notify::new());
         let settings = Settings {
             to: backup.to.clone(),
             archive: backup.archive.clone(),
             client: backup.client.as_ref().unwrap_or(&config.client).clone(),
             interval: backup.interval,
             generation_interval: backup.generation_interval,
-            resumes: backup.resumes,
+            resumes: directory.is_some_and(|directory| directory.resumes),
+            owner: directory.map(|directory| Arc::clone(&directory.owner)),
+            last_generation_wanted: Arc::clone(&last_generation_wanted),
             copy_wanted: Arc::clone(&copy_wanted),
             options: Options {
                 retention: Retention {
@@ -63,6 +72,7 @@ impl Backup {
         Ok(Self {
             state: continuous::start(settings).context("cannot start the backup")?,
             wait_max: backup.wait_max,
+            last_generation_wanted,
             copy_wanted,
         })
     }
@@ -94,6 +104,11 @@ impl Backup {
     /// Makes the next copy start without its pause.
     pub(super) fn hurry(&self) {
         self.copy_wanted.notify_one();
+    }
+
+    /// Makes the next generation start without its pause.
+    pub(super) fn hurry_generation(&self) {
+        self.last_generation_wanted.notify_one();
     }
 
     /// Waits for the first generation, and fails if that did.

@@ -130,9 +130,6 @@ pub(super) struct Backup {
     pub(super) keep_daily: usize,
     pub(super) keep_monthly: usize,
     pub(super) accept_retained: bool,
-    /// Set for a server that runs on demand.
-    #[serde(skip)]
-    pub(super) resumes: bool,
 }
 
 impl Default for Backup {
@@ -151,7 +148,6 @@ impl Default for Backup {
             keep_daily: Retention::DEFAULT.daily,
             keep_monthly: Retention::DEFAULT.monthly,
             accept_retained: false,
-            resumes: false,
         }
     }
 }

@@ -2,22 +2,23 @@
 //! its metrics. So it makes a last copy before it ends, and leaves any problem in a file.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use anyhow::bail;
 use candor_client::Client;
+use candor_node::env::gate::WriteGate;
 use candor_storage::file;
 use tokio::time::{sleep, timeout};
 
 use super::backup::{Backup, LAG_MAX};
 use super::config::Config;
 use crate::backup::continuous::Step;
+use crate::backup::keys::Owner;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Shorter than the time for which a client waits for its server to end.
-const LAST_COPY_TIMEOUT: Duration = Duration::from_secs(20);
 /// For how long a last copy that fails is repeated.
 const RETRY_TIME: Duration = Duration::from_secs(2);
 
@@ -41,30 +42,32 @@ pub struct DirectoryBackup {
     pub client: PathBuf,
     /// Exists while something is wrong with the backup, and says what.
     pub problem_file: PathBuf,
-    /// Whether a client started the server, which then makes a generation only if one is due.
-    pub is_on_demand: bool,
+    /// Whether a start makes a generation only if one is due.
+    pub resumes: bool,
+    /// The time that the last copy may take.
+    pub last_copy_timeout: Duration,
+    /// The directory, with its keys.
+    pub owner: Arc<Owner>,
+    /// Until it opens, the anchor only serves proofs from its index.
+    pub gate: WriteGate,
 }
 
 impl DirectoryBackup {
     pub(super) fn configure(&self, config: &mut Config) {
-        let has_own = config.backup.is_some();
+        let has_own = config
+            .backup
+            .as_ref()
+            .is_some_and(|backup| !backup.to.is_empty());
         match &self.destination {
             Destination::None | Destination::Remembered(_) | Destination::Unusable(_)
                 if has_own => {}
             Destination::None => self.report(None),
-            Destination::Unusable(reason) => {
-                tracing::warn!("backup: {reason}");
-                self.report(Some(reason));
-            }
+            Destination::Unusable(reason) => self.report(Some(reason)),
             Destination::Given(to) | Destination::Remembered(to) => {
                 let backup = config.backup.get_or_insert_default();
                 backup.to.clone_from(to);
                 backup.client = Some(self.client.clone());
             }
-        }
-
-        if let Some(backup) = &mut config.backup {
-            backup.resumes = self.is_on_demand;
         }
     }
 
@@ -84,7 +87,7 @@ impl DirectoryBackup {
             }
         }
 
-        let problem = match timeout(LAST_COPY_TIMEOUT, copy_the_rest(backup, client)).await {
+        let problem = match timeout(self.last_copy_timeout, copy_the_rest(backup, client)).await {
             Ok(Ok(())) => backup.problem(true),
             Ok(Err(error)) => Some(format!("the newest records were not copied: {error:#}")),
             Err(_) => {
@@ -114,22 +117,30 @@ fn store_problem(path: &Path, problem: Option<&str>) -> io::Result<()> {
     }
 }
 
-/// Seals the ledger, and waits until the backup has all of it. It also waits for a generation that
-/// is due, because only that deletes erased contents.
+/// Waits until the backup has all of the closed ledger, and none of what that has erased.
 async fn copy_the_rest(backup: &Backup, client: &Client) -> anyhow::Result<()> {
-    let size = client.checkpoint(None).await?.size();
-    let mut idle_since = Instant::now();
+    let size = client.existing_checkpoint().await?.size();
+    let started = Instant::now();
+    let mut idle_since = started;
+    let mut runs_needed = 1;
+    let mut may_generate = true;
     loop {
         let state = backup.state();
         let failure = state.failures.get(&Step::Copy);
-        let is_copied = state.entries >= size.0 && failure.is_none();
-        if state.runs == 0 || state.is_generating {
+        // A copy that began earlier may lack a change of the keys.
+        let is_copied =
+            state.entries >= size.0 && failure.is_none() && state.lag() < started.elapsed();
+        let has_failed = failure.is_some() && idle_since.elapsed() > RETRY_TIME;
+
+        if state.runs < runs_needed || state.is_generating {
             idle_since = Instant::now();
+        } else if may_generate && (has_failed || (is_copied && state.has_erased_data())) {
+            may_generate = false;
+            runs_needed = state.runs + 1;
+            backup.hurry_generation();
         } else if is_copied {
             return Ok(());
-        } else if let Some(cause) = failure
-            && idle_since.elapsed() > RETRY_TIME
-        {
+        } else if has_failed && let Some(cause) = failure {
             bail!("{}", state.failures.get(&Step::Generation).unwrap_or(cause));
         }
 

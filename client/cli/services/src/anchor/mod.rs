@@ -40,6 +40,15 @@ pub fn check_config(text: &str) -> anyhow::Result<()> {
     Config::parse(text).map(drop)
 }
 
+/// Returns the location in a configuration file's `[backup]`, if it has one.
+#[doc(hidden)]
+pub fn backup_location(config: &Path) -> anyhow::Result<Option<String>> {
+    Ok(Config::read(config)?
+        .backup
+        .map(|backup| backup.to)
+        .filter(|to| !to.is_empty()))
+}
+
 /// The name of the group of all witnesses in a trust policy.
 const GROUP: &str = "outside-witnesses";
 

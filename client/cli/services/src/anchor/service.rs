@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use candor_client::Client;
 use candor_ledger::entry::reserved;
 use candor_storage::file;
-use futures::future::{BoxFuture, FutureExt as _};
+use futures::future::{BoxFuture, FusedFuture as _, FutureExt as _};
 use prometheus_client::registry::Registry;
 use tokio::task::JoinSet;
 
@@ -40,9 +40,7 @@ pub async fn run_directory(
     directory: &DirectoryBackup,
     stop: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
-    let mut config = Config::read(path)?;
-    directory.configure(&mut config);
-    run(config, false, Some(directory), stop).await
+    run(Config::read(path)?, false, Some(directory), stop).await
 }
 
 /// Like [`run_file`], and backs up to the location `to` with the client configuration `client`.
@@ -78,7 +76,7 @@ pub async fn run_file_with_default_backup(
 }
 
 async fn run(
-    config: Config,
+    mut config: Config,
     once: bool,
     directory: Option<&DirectoryBackup>,
     stop: impl Future<Output = ()>,
@@ -94,11 +92,55 @@ async fn run(
     );
 
     let _lock = lock(&config.state)?;
-    let start_backup = |backup| Backup::start(&config, backup);
-    let backup = config.backup.as_ref().map(start_backup).transpose()?;
     let mut registry = Registry::default();
-    let tasks = build_tasks(&config, &client, backup.as_ref(), once, &mut registry)?;
+    let index = config.index.as_ref().filter(|index| index.enabled);
+    let index = index
+        .map(|index| {
+            IndexTask::open(
+                client.clone(),
+                &config.state,
+                &index.settings,
+                &mut registry,
+            )
+        })
+        .transpose()?;
 
+    let mut stop = std::pin::pin!(stop.fuse());
+    if let Some(directory) = directory {
+        tokio::select! {
+            () = directory.gate.opened() => {}
+            () = &mut stop => {}
+        }
+        if !directory.gate.is_open() {
+            return Ok(());
+        }
+        directory.configure(&mut config);
+    }
+
+    let start_backup = |backup| Backup::start(&config, backup, directory);
+    let backup = config.backup.as_ref().map(start_backup).transpose()?;
+    let last_run = index.as_ref().map(IndexTask::last_run);
+    let tasks = build_tasks(
+        &config,
+        &client,
+        index,
+        backup.as_ref(),
+        once,
+        &mut registry,
+    )?;
+
+    let stop = Box::pin(async {
+        if !stop.is_terminated() {
+            stop.await;
+        }
+        if let Some(directory) = directory {
+            // A closed ledger then proves completeness without a write.
+            if let Some(run) = last_run {
+                run.await;
+            }
+            directory.gate.close().await;
+        }
+    });
     let watched = directory.zip(backup.clone());
     let stop = async {
         match watched {
@@ -129,6 +171,7 @@ async fn run(
 fn build_tasks(
     config: &Config,
     client: &Client,
+    index: Option<IndexTask>,
     backup: Option<&Backup>,
     once: bool,
     registry: &mut Registry,
@@ -143,8 +186,7 @@ fn build_tasks(
         .collect::<anyhow::Result<Vec<_>>>()?;
 
     let mut tasks = Vec::new();
-    if let Some(index) = config.index.as_ref().filter(|index| index.enabled) {
-        let task = IndexTask::open(client.clone(), &config.state, &index.settings, registry)?;
+    if let Some((task, index)) = index.zip(config.index.as_ref()) {
         tasks.push(task::run(task, index.interval, once, metrics.clone()));
     }
     if let Some(timestamps) = &config.timestamps {

@@ -1,16 +1,17 @@
 //! Checks that a cluster's ledger continues a backup.
 
-use std::ops::Range;
-
 use candor_client::Source;
 use candor_ledger::digest::ChainHash;
-use candor_ledger::entry::{Body, Entry};
+use candor_ledger::entry::Entry;
+use candor_ledger::expiry::hashes_of;
 use candor_ledger::ids::Seq;
 use candor_ledger::note::Note;
-use candor_ledger::recovery::DRILL_ACTOR;
+use candor_ledger::time::Micros;
 
+use super::branches::writer::OwnBranch;
 use super::checkpoints::ParsedCheckpoint;
-use super::damage::catch_damage;
+use super::damage::{DamagedFile, catch_damage};
+use super::history::{History, is_change};
 use super::location::Location;
 use super::manifest::Manifest;
 use super::published::ManifestState;
@@ -21,7 +22,7 @@ use super::tail;
 pub(super) enum OtherHistory {
     #[error(
         "the cluster's ledger does not continue the backup in `{0}`: it is another ledger, was \
-         restored to an earlier state or rewritten, or a restored copy of it has written there. \
+         rolled back or rewritten, or a copy of its files has written there. \
          Keep that backup, and use a new location"
     )]
     Diverged(String),
@@ -32,12 +33,80 @@ pub(super) enum OtherHistory {
 /// Returns whether the cluster has the last entry of the backup, or `None` if the backup does not
 /// show which that is. No signature is checked.
 pub async fn is_continued(location: &Location, cluster: &Source) -> anyhow::Result<Option<bool>> {
+    let location = &match own_branch(location, cluster).await {
+        Err(error) if error.is::<OtherHistory>() => return Ok(Some(false)),
+        branch => branch?,
+    };
+
     let manifest = ManifestState::find(&location.storage).await?.manifest;
     let ends = ends_of(location, &manifest.unwrap_or_default()).await?;
     if ends.is_empty() {
         return Ok(None);
     }
     Ok(Some(has_last_entries(cluster, &ends).await?))
+}
+
+/// Opens the branch of a cluster's own history.
+#[doc(hidden)]
+pub async fn own_branch(root: &Location, cluster: &Source) -> anyhow::Result<Location> {
+    OwnBranch::find(root, cluster).await?.open(root, false)
+}
+
+/// Returns whether a branch has all `size` entries of a cluster, and goes on after them.
+#[doc(hidden)]
+pub async fn is_ahead(branch: &Location, cluster: &Source, size: u64) -> anyhow::Result<bool> {
+    let manifest = ManifestState::find(&branch.storage)
+        .await?
+        .manifest
+        .unwrap_or_default();
+    if ends_of(branch, &manifest)
+        .await?
+        .iter()
+        .all(|end| end.size <= size)
+    {
+        return Ok(false);
+    }
+
+    let last = size.saturating_sub(1);
+    let stored = History::from(branch, &manifest, last).await?.next().await?;
+    let own = cluster.entries(Seq(last)).await?;
+    Ok(stored
+        .zip(own.first())
+        .is_some_and(|(stored, own)| hashes_of(&stored) == hashes_of(own)))
+}
+
+/// Checks that a branch has every file that a restore needs, without reading them all. Returns the
+/// time of the cluster's oldest record that it lacks.
+#[doc(hidden)]
+pub async fn oldest_missing(branch: &Location, cluster: &Source) -> anyhow::Result<Option<Micros>> {
+    let storage = &branch.storage;
+    let mut manifest = ManifestState::find(storage).await?.require(storage)?;
+    for file in manifest.files().filter(|file| !file.archived) {
+        let len = storage.len(&file.name).await?;
+        anyhow::ensure!(len.is_some(), DamagedFile::missing(storage, &file.name));
+        anyhow::ensure!(
+            len == file.len || file.len.is_none(),
+            DamagedFile::corrupt(storage, &file.name)
+        );
+    }
+
+    let mut size = manifest.size;
+    let mut tail = History::from(branch, &manifest, size).await?;
+    while tail.next().await?.is_some() {
+        size += 1;
+    }
+
+    loop {
+        let page = cluster.entries(Seq(size)).await?;
+        if page.is_empty() {
+            return Ok(None);
+        }
+        let mut changes = page.iter().filter(|line| is_change(line));
+        if let Some(entry) = changes.find_map(|line| Entry::parse(line).ok()) {
+            return Ok(Some(entry.time));
+        }
+        size += u64::try_from(page.len())?;
+    }
 }
 
 /// Fails with [`OtherHistory`] unless the cluster may add to the backup.
@@ -52,24 +121,6 @@ pub(super) async fn require_continued(
         return Err(OtherHistory::Diverged(name).into());
     }
 
-    // A backup that lost its last checkpoint is no less the real one. An empty one is anybody's.
-    let end = ends.last();
-    let size = end.map_or(published_size(manifest), |end| end.size);
-    if size == 0 {
-        return Ok(());
-    }
-
-    // A drill has none of the earlier nodes, so one common cosigner spares reading the entries.
-    let newest = ParsedCheckpoint::parse(cluster.newest_note().await?)?;
-    if let Some(end) = end
-        && have_common_node(end, &newest)?
-    {
-        return Ok(());
-    }
-
-    if has_drill(cluster, size..newest.size).await? {
-        return Err(OtherHistory::Drill(name).into());
-    }
     Ok(())
 }
 
@@ -80,7 +131,7 @@ fn published_size(manifest: &Manifest) -> u64 {
 
 /// Returns the checkpoints that end the newest generation and the tail, unless they are damaged.
 /// Two clusters may each have written one of them.
-async fn ends_of(
+pub(super) async fn ends_of(
     location: &Location,
     manifest: &Manifest,
 ) -> anyhow::Result<Vec<ParsedCheckpoint>> {
@@ -93,7 +144,10 @@ async fn ends_of(
     Ok(of_generation.into_iter().chain(of_tail).collect())
 }
 
-async fn has_last_entries(cluster: &Source, ends: &[ParsedCheckpoint]) -> anyhow::Result<bool> {
+pub(super) async fn has_last_entries(
+    cluster: &Source,
+    ends: &[ParsedCheckpoint],
+) -> anyhow::Result<bool> {
     for end in ends {
         if !has_last_entry(cluster, end).await? {
             return Ok(false);
@@ -114,7 +168,10 @@ async fn has_last_entry(cluster: &Source, end: &ParsedCheckpoint) -> anyhow::Res
     Ok(false)
 }
 
-fn have_common_node(earlier: &ParsedCheckpoint, later: &ParsedCheckpoint) -> anyhow::Result<bool> {
+pub(super) fn have_common_node(
+    earlier: &ParsedCheckpoint,
+    later: &ParsedCheckpoint,
+) -> anyhow::Result<bool> {
     let earlier = Note::parse(&earlier.note)?;
     let later = Note::parse(&later.note)?;
     let origin = earlier.text.lines().next().unwrap_or_default();
@@ -122,23 +179,4 @@ fn have_common_node(earlier: &ParsedCheckpoint, later: &ParsedCheckpoint) -> any
         let mut names = earlier.signatures.iter().map(|earlier| &earlier.name);
         signature.name != origin && names.any(|name| *name == signature.name)
     }))
-}
-
-/// Returns whether these entries show a restore as a drill.
-async fn has_drill(cluster: &Source, entries: Range<u64>) -> anyhow::Result<bool> {
-    let is_drill =
-        |entry: Entry| matches!(entry.body, Body::Member(_)) && entry.actor == DRILL_ACTOR;
-    let mut next = entries.start;
-    while next < entries.end {
-        let page = cluster.entries(Seq(next)).await?;
-        anyhow::ensure!(!page.is_empty(), "a node lacks the sealed entry {next}");
-        if page
-            .iter()
-            .any(|line| Entry::parse(line).is_ok_and(is_drill))
-        {
-            return Ok(true);
-        }
-        next += u64::try_from(page.len())?;
-    }
-    Ok(false)
 }

@@ -15,10 +15,11 @@ use candor_ledger::escape::escaped;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
+use super::Status;
 use super::continuity::OtherHistory;
-use super::create::{NeedsGeneration, Options, PublishedBut, TailWriter, create};
+use super::create::{NeedsGeneration, Options, PublishedBut, TailWriter, create_for, own_status};
+use super::keys::Owner;
 use super::location::Location;
-use super::{Status, status};
 use crate::clock::now;
 
 /// A request to a bucket may hang for much longer than the tail can wait.
@@ -40,6 +41,9 @@ pub(crate) struct Settings {
     pub(crate) resumes: bool,
     /// Ends the pause before the next copy.
     pub(crate) copy_wanted: Arc<Notify>,
+    /// Ends every pause before the next generation, because the server is about to stop.
+    pub(crate) last_generation_wanted: Arc<Notify>,
+    pub(crate) owner: Option<Arc<Owner>>,
 }
 
 /// A job whose last attempt may have failed.
@@ -65,6 +69,8 @@ pub(crate) struct State {
     pub(crate) runs: u64,
     /// Whether a generation is being made.
     pub(crate) is_generating: bool,
+    /// The end of the last segment with an erasure or an expiry.
+    erased_until: u64,
     status: Option<Status>,
 }
 
@@ -92,6 +98,11 @@ impl State {
         self.current_at.elapsed()
     }
 
+    /// Returns whether the files have erased or expired data, which only a generation deletes.
+    pub(crate) fn has_erased_data(&self) -> bool {
+        self.erased_until > self.status.map_or(0, |status| status.entries)
+    }
+
     fn advance(&mut self, entries: u64, current_at: Instant) {
         self.entries = self.entries.max(entries);
         self.current_at = self.current_at.max(current_at);
@@ -114,6 +125,7 @@ pub(crate) fn start(settings: Settings) -> anyhow::Result<watch::Receiver<State>
         is_other_history: false,
         runs: 0,
         is_generating: false,
+        erased_until: 0,
         status: None,
     });
     let shared = Arc::new(Shared {
@@ -190,8 +202,8 @@ impl Shared {
     }
 
     async fn copy<'a>(
-        &self,
-        location: &'a Location,
+        &'a self,
+        location: &Location,
         slot: &mut Option<TailWriter<'a>>,
         last_audit: &[u8],
     ) -> anyhow::Result<()> {
@@ -201,7 +213,16 @@ impl Shared {
             let client = &self.settings.client;
             let tls = Connection::read(client)?.tls;
             let config = Config::read(client)?;
-            slot.insert(TailWriter::open(&config, tls, location, last_audit).await?)
+            slot.insert(
+                TailWriter::open(
+                    &config,
+                    tls,
+                    location,
+                    self.settings.owner.as_deref(),
+                    last_audit,
+                )
+                .await?,
+            )
         };
 
         let started = Instant::now();
@@ -210,6 +231,10 @@ impl Shared {
             // Only a generation removes the expired entries from the files.
             self.generation_wanted.notify_one();
         }
+        if writer.take_has_erasure() {
+            self.state
+                .send_modify(|state| state.erased_until = writer.size());
+        }
         if advanced? {
             self.state
                 .send_modify(|state| state.advance(writer.size(), started));
@@ -217,9 +242,29 @@ impl Shared {
         Ok(())
     }
 
+    async fn status(&self, location: &Location) -> Option<Status> {
+        let client = &self.settings.client;
+        let tls = Connection::read(client).ok()?.tls;
+        own_status(&Config::read(client).ok()?, tls, location)
+            .await
+            .ok()?
+    }
+
+    /// Waits for at least `shortest`, and until a generation is wanted or `longest` has passed.
+    async fn pause(&self, shortest: Duration, longest: Duration) {
+        let wanted = async {
+            sleep(shortest).await;
+            self.generation_wanted.notified().await;
+        };
+        tokio::select! {
+            _ = timeout(longest, wanted) => {}
+            () = self.settings.last_generation_wanted.notified() => {}
+        }
+    }
+
     /// Takes over the newest generation, unless the next is due. Returns the time until then.
     async fn resume(&self, location: &Location) -> Option<Duration> {
-        let status = status(&location.storage).await.ok()??;
+        let status = self.status(location).await?;
         let age = Duration::from_micros(now().0.checked_sub(status.created?.0)?);
         let rest = self.settings.generation_interval.checked_sub(age)?;
         self.state.send_modify(|state| {
@@ -233,7 +278,7 @@ impl Shared {
         if self.settings.resumes
             && let Some(rest) = self.resume(location).await
         {
-            drop(timeout(rest, self.generation_wanted.notified()).await);
+            self.pause(Duration::ZERO, rest).await;
         }
 
         loop {
@@ -247,7 +292,7 @@ impl Shared {
                 let probed = location.storage.probe().await;
                 self.record(Step::Probe, probed.as_ref().err());
             }
-            let status = status(&location.storage).await.ok().flatten();
+            let status = self.status(location).await;
             self.state.send_modify(|state| {
                 state.runs += 1;
                 state.is_generating = false;
@@ -257,13 +302,9 @@ impl Shared {
             let interval = self.settings.generation_interval;
             match made {
                 Err(error) if !error.is::<PublishedBut>() => {
-                    sleep(RETRY_PAUSE.min(interval)).await;
+                    self.pause(RETRY_PAUSE, RETRY_PAUSE.min(interval)).await;
                 }
-                _ => {
-                    sleep(GENERATION_PAUSE.min(interval)).await;
-                    let rest = interval.saturating_sub(GENERATION_PAUSE);
-                    drop(timeout(rest, self.generation_wanted.notified()).await);
-                }
+                _ => self.pause(GENERATION_PAUSE, interval).await,
             }
         }
     }
@@ -276,7 +317,8 @@ impl Shared {
         let tls = Connection::read(client)?.tls;
 
         let started = Instant::now();
-        let created = create(&config, tls, location, options, &|_, _| {}).await?;
+        let owner = self.settings.owner.as_deref();
+        let created = create_for(owner, &config, tls, location, options, &|_, _| {}).await?;
         self.state
             .send_modify(|state| state.advance(created.backup.entries, started));
 

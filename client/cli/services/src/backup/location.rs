@@ -1,6 +1,6 @@
 //! Reads and writes the files of a backup, each checked against its digest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -15,9 +15,10 @@ use candor_storage::Storage;
 use flate2::bufread::MultiGzDecoder;
 
 use super::damage::{Contradiction, DamagedFile, catch_damage};
-use super::encoding::lines;
+use super::encoding::{Value, encode_prefixes, encode_values, lines};
 use super::expiry::{is_stub, stored_line};
-use super::manifest::{EntryFile, File};
+use super::manifest::{EntryFile, File, ValueFile};
+use super::published::{DIGESTS, VALUES};
 
 /// The size up to which an archived object is unpacked. A larger one is not referred to.
 const UNPACKED_MAX: u64 = 1 << 30;
@@ -31,6 +32,8 @@ pub struct Location {
     /// The directory for the state of a full audit, if one was chosen.
     pub(super) scratch: Option<PathBuf>,
     from_versions: Mutex<BTreeMap<String, DamagedFile>>,
+    /// Whether this is one branch, so that the others no longer matter.
+    pub(super) is_branch: bool,
 }
 
 impl Location {
@@ -42,6 +45,7 @@ impl Location {
             storage: Storage::open(name, create)?,
             scratch: None,
             from_versions: Mutex::default(),
+            is_branch: false,
         })
     }
 
@@ -51,6 +55,28 @@ impl Location {
     #[must_use]
     pub fn with_scratch(self, scratch: Option<PathBuf>) -> Self {
         Self { scratch, ..self }
+    }
+
+    /// Opens the branch in a folder, or with `None` the first one.
+    pub(super) fn branch(&self, folder: Option<&str>, create: bool) -> anyhow::Result<Self> {
+        let root = self.storage.location();
+        let name = match folder {
+            Some(folder) => format!("{}/{folder}", root.trim_end_matches('/')),
+            None => root.to_owned(),
+        };
+
+        let archive = self.archive.as_ref().map(Storage::location);
+        Ok(Self {
+            scratch: self.scratch.clone(),
+            is_branch: true,
+            ..Self::open(&name, archive, create)?
+        })
+    }
+
+    /// Returns the backup's own files.
+    #[doc(hidden)]
+    pub fn storage(&self) -> &Storage {
+        &self.storage
     }
 
     /// Returns the number of bytes that were read so far, and the number written.
@@ -114,10 +140,47 @@ impl Location {
         Ok(contents)
     }
 
+    /// Lists a folder's files, with those that only a delete marker hides. Returns `None` if the
+    /// location has no lists.
+    pub(super) async fn list_with_deleted(
+        &self,
+        folder: &str,
+    ) -> anyhow::Result<Option<BTreeSet<String>>> {
+        let Some(files) = self.storage.list(folder).await? else {
+            return Ok(None);
+        };
+
+        let mut names: BTreeSet<_> = files.into_keys().collect();
+        let add = |name| {
+            names.insert(name);
+            true
+        };
+        // A bucket without versioning need not permit this.
+        drop(self.storage.visit_versioned(folder, add).await);
+        Ok(Some(names))
+    }
+
     /// Returns the damaged files that were read from old versions since the last call.
     pub(super) fn take_read_from_versions(&self) -> Vec<DamagedFile> {
         let read = std::mem::take(&mut *locked(&self.from_versions));
         read.into_values().collect()
+    }
+
+    /// Writes a file of values and that of their digests, unless there are none.
+    pub(super) async fn store_values(
+        &self,
+        run: u64,
+        entries: &Range<u64>,
+        values: &[Value],
+    ) -> anyhow::Result<Option<ValueFile>> {
+        if values.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(ValueFile {
+            entries: entries.clone(),
+            file: self.store(VALUES, run, encode_values(values)).await?,
+            digests: Some(self.store(DIGESTS, run, encode_prefixes(values)).await?),
+        }))
     }
 
     /// Writes a file durably, for the run with this number.

@@ -8,17 +8,25 @@ use candor_storage::Storage;
 use self::published::ManifestState;
 
 mod audit;
+mod branches;
 mod checkpoints;
 mod continuity;
 #[cfg(feature = "server")]
 pub(crate) mod continuous;
 mod create;
 mod damage;
+#[cfg(feature = "server")]
+mod decryption;
+mod directory;
 mod encoding;
 mod expiry;
 mod generations;
+mod history;
 #[cfg(feature = "server")]
 mod holds;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub mod keys;
 #[cfg(feature = "server")]
 mod later_entries;
 mod location;
@@ -36,8 +44,12 @@ mod surviving;
 mod tail;
 mod verify;
 
-pub use continuity::is_continued;
+#[doc(hidden)]
+pub use branches::{Branch, Branches};
+pub use continuity::{is_ahead, is_continued, oldest_missing, own_branch};
 pub use create::{Created, Options, create};
+#[doc(hidden)]
+pub use directory::DirectoryId;
 pub use generations::{Generation, Retention};
 pub use location::Location;
 #[cfg(feature = "server")]

@@ -20,6 +20,7 @@ use candor_node::cluster::restore::Restore;
 use candor_node::env::real::RealEnv;
 
 use super::audit::{Audit, NotProved, references};
+use super::branches::Branches;
 use super::checkpoints::{CheckpointReader, ParsedCheckpoint};
 use super::damage::{DamagedFile, catch_damage};
 use super::encoding::{Value, ValueName, decode_values};
@@ -83,8 +84,7 @@ pub async fn restore(
     request: RestoreRequest<'_>,
     progress: Progress<'_>,
 ) -> anyhow::Result<Restored> {
-    let plan = Plan::new(location, request, false).await?;
-    Box::pin(run(plan, policy, progress)).await
+    Box::pin(restore_branch(location, policy, request, false, progress)).await
 }
 
 /// Like [`restore`], for practice. The ledger will say so, and cannot be backed up to `location`.
@@ -95,7 +95,25 @@ pub async fn restore_as_drill(
     request: RestoreRequest<'_>,
     progress: Progress<'_>,
 ) -> anyhow::Result<Restored> {
-    let plan = Plan::new(location, request, true).await?;
+    Box::pin(restore_branch(location, policy, request, true, progress)).await
+}
+
+async fn restore_branch(
+    location: &Location,
+    policy: &Policy,
+    request: RestoreRequest<'_>,
+    is_drill: bool,
+    progress: Progress<'_>,
+) -> anyhow::Result<Restored> {
+    let branches;
+    let branch = if location.is_branch {
+        location
+    } else {
+        branches = Branches::read(location).await?;
+        &branches.for_restore(policy, None, &[]).await?.0.location
+    };
+
+    let plan = Plan::new(branch, request, is_drill).await?;
     Box::pin(run(plan, policy, progress)).await
 }
 

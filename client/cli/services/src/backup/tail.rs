@@ -77,7 +77,7 @@ impl Segment {
         lines(&self.entries)
     }
 
-    fn encode(&self) -> Bytes {
+    pub(super) fn encode(&self) -> Bytes {
         let notes = self.checkpoints.iter().map(|checkpoint| &checkpoint.note);
         let mut body = Writer::default();
         body.varint(self.first)

@@ -9,6 +9,7 @@ use candor_ledger::policy::Policy;
 use candor_ledger::verify::{Fault, Outcome};
 
 use super::audit::{Audit, NotProved, references};
+use super::branches::Branches;
 use super::damage::{Contradiction, DamagedFile, DamagedManifests};
 use super::encoding::{Value, decode_references, decode_values};
 use super::location::{EntryReader, Location};
@@ -30,12 +31,22 @@ pub struct Verified {
     pub is_tail_uncertain: bool,
 }
 
-/// Audits a backup, and checks each stored output against its entry.
+/// Audits the branch of a backup that the policy is for, and checks each stored output against its entry.
 pub async fn verify(
     location: &Location,
     policy: &Policy,
     progress: Progress<'_>,
 ) -> anyhow::Result<Verified> {
+    if !location.is_branch {
+        let branches = Branches::read(location).await?;
+        return Box::pin(verify(
+            &branches.of_policy(policy).location,
+            policy,
+            progress,
+        ))
+        .await;
+    }
+
     let published = ManifestState::find(&location.storage).await?;
     published.require_intact()?;
     let manifest = published.require(&location.storage)?;

@@ -76,6 +76,15 @@ impl Builder {
         })
     }
 
+    /// Returns a future that updates the index as a request for a proof does.
+    pub(crate) fn cover_newest(&self) -> impl Future<Output = anyhow::Result<()>> + use<> {
+        let indexer = Arc::clone(&self.indexer);
+        async move {
+            let size = indexer.client.checkpoint(None).await?.size();
+            indexer.refresh(Freshness::Request(size)).await.map(drop)
+        }
+    }
+
     /// Indexes up to the newest checkpoint. It adds no entry if there is nothing new.
     pub(crate) async fn step(&mut self) -> anyhow::Result<()> {
         self.indexer.refresh(Freshness::NewEntries).await.map(drop)

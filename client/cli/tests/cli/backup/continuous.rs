@@ -231,12 +231,11 @@ async fn a_feed_continues_a_backup_lost_contents_say_so_and_a_drill_cannot_write
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rehearsal_without_the_flag_is_refused_or_noticed_by_the_real_backup() {
-    const DIVERGED: &str = "does not continue the backup";
-
+async fn a_rehearsal_without_the_flag_gets_a_branch_and_cannot_harm_the_real_backup() {
     let mut cluster = start_for_anchor().await;
     let root = &cluster.root().to_owned();
     add(root, "early");
+    write(&cluster.client("service-a").unwrap(), 0..1).await;
     run(root, CREATE);
 
     let node = cluster.create_node().unwrap();
@@ -254,41 +253,32 @@ async fn a_rehearsal_without_the_flag_is_refused_or_noticed_by_the_real_backup()
     );
     fs::write(root.join("rehearsal.toml"), config).unwrap();
 
-    // Its fourth manifest will follow the three of the real backup.
-    for _ in 0..4 {
-        run(root, "backup create fork --config rehearsal.toml");
-    }
-
-    let port = free_ports(1) + 1;
-    let config = format!(
-        "client = \"backup.toml\"\nstate = \"anchor\"\nlisten = \"127.0.0.1:{port}\"\n\
-         [backup]\nto = \"copy\"\ninterval = \"200ms\"\n"
-    );
-    fs::write(root.join("anchor.toml"), config).unwrap();
-    let _anchor = spawn(candor(root), "anchor --config anchor.toml");
-    until(root, "backup list copy", "restored on trial: 2");
+    // The rehearsal comes first, and the real ledger goes on.
+    let rehearse = "backup create copy --config rehearsal.toml";
+    run(root, rehearse);
     add(root, "late");
-    wait_for("the tail", || page(port, "/health/backup") == "ok\n");
-    run(root, "backup create later --config backup.toml");
-
-    // A backup that has anything since the restore refuses the rehearsal.
-    let before = files(&root.join("later"));
-    let refusal = refused(root, "backup create later --config rehearsal.toml");
-    assert!(refusal.contains(DIVERGED), "{refusal}");
-    assert_eq!(files(&root.join("later")), before);
-
-    // Had the rehearsal come first, its generation would appear under the running anchor.
-    for folder in ["checkpoints", "manifests"] {
-        for file in files(&root.join("fork").join(folder)) {
-            let name = file.strip_prefix(root.join("fork")).unwrap();
-            fs::rename(&file, root.join("copy").join(name)).unwrap();
-        }
+    run(root, CREATE);
+    for policy in ["policy", "rehearsed"] {
+        run(root, &format!("backup verify copy --trust {policy}"));
     }
-    add(root, "last");
-    wait_for("the alarm", || {
-        page(port, "/health/backup").contains(DIVERGED)
-    });
-    assert!(refused(root, CREATE).contains(DIVERGED));
+
+    // What the real ledger erases leaves both branches.
+    erase(&cluster, 0);
+    run(root, CREATE);
+    assert!(!is_on_disk(&root.join("copy"), &output(0)));
+
+    // What the rehearsal erases stays in the real one.
+    client_of(&cluster, node);
+    run(
+        root,
+        "erase early --reason practice --approver officer --config new.toml",
+    );
+    run(root, rehearse);
+    assert!(is_on_disk(&root.join("copy/values"), "secret of early"));
+
+    cluster.create_node().unwrap();
+    let restored = run(root, &restore.replace("node-2", "node-3"));
+    assert!(restored.contains("* main"), "{restored}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use candor_client::{Config, TlsFiles};
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
@@ -21,10 +21,14 @@ use candor_ledger::time::Micros;
 use self::cluster::{CALL_TIMEOUT, Cluster};
 use self::schedule::DueCheck;
 use super::audit::{Audit, AuditSummary, NotProved};
+use super::branches::erasure::reach_others;
+use super::branches::writer::OwnBranch;
 use super::checkpoints::thin;
 use super::continuity::require_continued;
 use super::damage::{DamagedFile, catch_damage};
 use super::expiry::Removals;
+#[cfg(feature = "server")]
+use super::keys::{self, Owner};
 use super::location::Location;
 use super::manifest::{File, Manifest};
 use super::published::{
@@ -113,11 +117,40 @@ pub async fn create(
     options: &Options,
     progress: Progress<'_>,
 ) -> anyhow::Result<Created> {
+    Box::pin(create_for(
+        #[cfg(feature = "server")]
+        None,
+        settings,
+        tls,
+        location,
+        options,
+        progress,
+    ))
+    .await
+}
+
+/// Like [`create`], and stores the keys of the directory that the backup belongs to.
+pub(super) async fn create_for(
+    #[cfg(feature = "server")] owner: Option<&Owner>,
+    settings: &Config,
+    tls: Option<TlsFiles>,
+    root: &Location,
+    options: &Options,
+    progress: Progress<'_>,
+) -> anyhow::Result<Created> {
     let cluster = Cluster::connect(settings, tls, CALL_TIMEOUT)?;
+    let branch = OwnBranch::find(root, &cluster.0).await?;
+    let location = &branch.open(root, true)?;
+    branch.announce(root).await?;
+
     // Nodes store checkpoints without the cosignatures of witnesses.
     let policy = Policy::parse(&settings.policy)?.without_witnessed();
     let context = Context {
         cluster: &cluster,
+        root,
+        branch: &branch.name,
+        #[cfg(feature = "server")]
+        owner,
         location,
         policy: &policy,
         options,
@@ -167,10 +200,26 @@ pub async fn create(
     }
 }
 
+/// Reads the status of the cluster's own branch.
+#[cfg(feature = "server")]
+pub(super) async fn own_status(
+    settings: &Config,
+    tls: Option<TlsFiles>,
+    root: &Location,
+) -> anyhow::Result<Option<super::Status>> {
+    let cluster = Cluster::connect(settings, tls, CALL_TIMEOUT)?;
+    super::status(&super::own_branch(root, &cluster.0).await?.storage).await
+}
+
 /// What does not change during a run.
 #[derive(Clone, Copy)]
 struct Context<'a> {
     cluster: &'a Cluster,
+    /// The whole backup, of which `location` is the branch with this name.
+    root: &'a Location,
+    branch: &'a str,
+    #[cfg(feature = "server")]
+    owner: Option<&'a Owner>,
     location: &'a Location,
     policy: &'a Policy,
     options: &'a Options,
@@ -198,6 +247,9 @@ struct Run<'a> {
     later_removals: Removals,
     /// The time from which the audit accepts a checkpoint as the newest.
     fresh_since: Option<Micros>,
+    /// The number of the set of keys that this run has stored.
+    #[cfg(feature = "server")]
+    keys: Option<u64>,
     new_values: u64,
     bytes_verified: u64,
     warnings: Vec<String>,
@@ -221,6 +273,9 @@ impl<'a> Run<'a> {
         let unfinished =
             catch_damage(Manifest::load(storage, UNFINISHED).await)?.unwrap_or_default();
 
+        let has_leftover = unfinished
+            .as_ref()
+            .is_some_and(|manifest| manifest.number < number);
         let mut run = Self {
             context,
             size_before: base.size,
@@ -235,6 +290,8 @@ impl<'a> Run<'a> {
             has_expired: false,
             later_removals: Removals::default(),
             fresh_since: None,
+            #[cfg(feature = "server")]
+            keys: None,
             new_values: 0,
             bytes_verified: 0,
             warnings: Vec::new(),
@@ -244,6 +301,10 @@ impl<'a> Run<'a> {
         if is_first {
             // It shows that the files to come are not those of a backup that lost its manifest.
             run.save().await?;
+        }
+        if is_first || has_leftover {
+            // In an immutable container, no run could finish, and no content could ever be erased.
+            run.save().await.context("a file cannot be replaced, so no records are stored: lock versions, and not the whole container")?;
         }
         Ok(run)
     }
@@ -264,6 +325,10 @@ impl<'a> Run<'a> {
         } = self.context;
 
         require_continued(&self.context.cluster.0, location, &self.manifest).await?;
+        #[cfg(feature = "server")]
+        if let Some(owner) = self.context.owner {
+            self.keys = owner.renew(location).await?;
+        }
         self.check_files(suspects).await?;
         self.convert_format1_absent().await?;
         self.repair_entries().await?;
@@ -336,6 +401,7 @@ impl<'a> Run<'a> {
         }
         self.forget_removed_files().await?;
         self.publish(&superseded.firsts).await?;
+        self.clean_up().await?;
         if let Err(error) = self.extend_locks().await {
             self.warnings.push(format!(
                 "the locks of old files are not extended: {error:#}"
@@ -399,6 +465,18 @@ impl<'a> Run<'a> {
             more => format!(" and {more} more"),
         };
         self.report_retained(&format!("{file}{more}"), reason);
+        Ok(())
+    }
+
+    /// Removes what the published generation has made obsolete outside its own files.
+    async fn clean_up(&mut self) -> anyhow::Result<()> {
+        let context = self.context;
+        #[cfg(feature = "server")]
+        keys::remove_before(context.location, self.keys).await?;
+
+        for (branch, reason) in reach_others(context.root, context.branch, &self.manifest).await? {
+            self.report_retained(&branch, &reason);
+        }
         Ok(())
     }
 

@@ -70,6 +70,11 @@ impl Run<'_> {
             }
             DueCheck::Rehearsal => {
                 rehearse(context).await?;
+                #[cfg(feature = "server")]
+                if let Some(owner) = context.owner {
+                    let client = candor_client::Client::from_config(&owner.client)?;
+                    crate::backup::decryption::check(&client, context.location, manifest).await?;
+                }
                 manifest.rehearsed = Some(context.started.0);
             }
         }

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use candor_client::{Config, TlsFiles};
+use candor_ledger::ids::Seq;
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 
@@ -11,10 +12,12 @@ use super::cluster::Cluster;
 use super::values::distinct;
 use crate::backup::Status;
 use crate::backup::audit::{Audit, AuditSummary};
+use crate::backup::branches::writer::OwnBranch;
 use crate::backup::checkpoints::ParsedCheckpoint;
 use crate::backup::continuity::{OtherHistory, require_continued};
 use crate::backup::encoding::push_line;
 use crate::backup::expiry::is_stub;
+use crate::backup::keys::{self, Owner};
 use crate::backup::location::Location;
 use crate::backup::manifest::Manifest;
 use crate::backup::published::{ManifestState, highest_from, manifest_name};
@@ -41,7 +44,8 @@ pub(in crate::backup) struct NeedsGeneration(&'static str);
 
 /// The end of a backup, and the cluster that continues it.
 pub(in crate::backup) struct TailWriter<'a> {
-    location: &'a Location,
+    location: Location,
+    owner: Option<&'a Owner>,
     cluster: Cluster,
     policy: Policy,
     /// The number of the newest manifest that the cluster is known to continue.
@@ -54,6 +58,7 @@ pub(in crate::backup) struct TailWriter<'a> {
     /// When the current node was chosen, or last had something new.
     progressed: Instant,
     has_removal: bool,
+    has_erasure: bool,
 }
 
 impl<'a> TailWriter<'a> {
@@ -61,11 +66,14 @@ impl<'a> TailWriter<'a> {
     pub(in crate::backup) async fn open(
         settings: &Config,
         tls: Option<TlsFiles>,
-        location: &'a Location,
+        root: &Location,
+        owner: Option<&'a Owner>,
         last_audit: &[u8],
     ) -> anyhow::Result<Self> {
         let cluster = Cluster::connect(settings, tls, CALL_TIMEOUT)?;
         let policy = Policy::parse(&settings.policy)?.without_witnessed();
+        let branch = OwnBranch::find(root, &cluster.0).await?.open(root, true)?;
+        let location = &branch;
         let (manifest_number, manifest) = continued_manifest(&cluster, location).await?;
 
         let (end, audit) = if let Some(segment) = tail::newest(location, manifest.size).await? {
@@ -96,7 +104,9 @@ impl<'a> TailWriter<'a> {
         drop(resumed);
 
         Ok(Self {
-            location,
+            location: branch,
+            owner,
+            has_erasure: false,
             cluster,
             policy,
             manifest_number,
@@ -123,15 +133,22 @@ impl<'a> TailWriter<'a> {
         std::mem::take(&mut self.has_removal)
     }
 
+    /// Like [`Self::take_has_removal`], for erasures as well.
+    pub(in crate::backup) fn take_has_erasure(&mut self) -> bool {
+        std::mem::take(&mut self.has_erasure)
+    }
+
     /// Copies what is new. Returns whether the backup now has all that the cluster had sealed.
     pub(in crate::backup) async fn advance(&mut self) -> anyhow::Result<bool> {
-        let age_ms = now()
-            .as_millis()
-            .saturating_sub(self.end.sealed.as_millis());
-        let newest = if age_ms < ASK_FOR_SEAL_AFTER_MS {
-            self.cluster.0.existing_note().await?
-        } else {
+        let new_keys = match self.owner {
+            Some(owner) => owner.update(&self.location).await?,
+            None => None,
+        };
+
+        let newest = if self.wants_seal().await? {
             self.cluster.0.newest_note().await?
+        } else {
+            self.cluster.0.existing_note().await?
         };
         let newest = ParsedCheckpoint::parse(newest)?;
         let is_behind = newest.size < self.end.size;
@@ -152,7 +169,19 @@ impl<'a> TailWriter<'a> {
             "the cluster has sealed nothing since {}",
             self.end.sealed
         );
+        keys::remove_before(&self.location, new_keys).await?;
         Ok(!is_behind)
+    }
+
+    async fn wants_seal(&self) -> anyhow::Result<bool> {
+        if now() < self.end.sealed.plus_millis(ASK_FOR_SEAL_AFTER_MS) {
+            return Ok(false);
+        }
+        // Asking would keep an idle directory sealing. After a pause of the machine, it is overdue.
+        if self.owner.is_some() && now() <= self.stale_at {
+            return Ok(!self.cluster.0.entries(Seq(self.end.size)).await?.is_empty());
+        }
+        Ok(true)
     }
 
     /// Tells the nodes that the backup is current, for their metrics.
@@ -161,16 +190,16 @@ impl<'a> TailWriter<'a> {
         self.cluster.report(status).await
     }
 
-    /// A restored copy of the cluster may have published a generation. That takes no segment's name,
+    /// A copy of the cluster's files may have published a generation. That takes no segment's name,
     /// but a restore would no longer reach the segments of this cluster. Nor would it if the manifest
-    /// has vanished.
+    /// has vanished, or another branch has emptied this one.
     async fn check_new_generation(&mut self) -> anyhow::Result<()> {
         let known = self.manifest_number;
         let storage = &self.location.storage;
         if highest_from(storage, known).await? > known
             || storage.len(&manifest_name(known)).await?.is_none()
         {
-            let (number, _) = continued_manifest(&self.cluster, self.location).await?;
+            let (number, _) = continued_manifest(&self.cluster, &self.location).await?;
             self.manifest_number = number;
         }
         Ok(())
@@ -178,7 +207,7 @@ impl<'a> TailWriter<'a> {
 
     /// Audits the entries up to a checkpoint, and stores them with their values as one segment.
     async fn copy(&mut self, newest: ParsedCheckpoint) -> anyhow::Result<()> {
-        let audit = Audit::resume_at(&self.policy, self.location, &self.audit, &self.end);
+        let audit = Audit::resume_at(&self.policy, &self.location, &self.audit, &self.end);
         let mut audit = audit.context("cannot resume the audit")?;
         audit.list_erasures(self.end.size);
         let mut entries = Vec::new();
@@ -212,7 +241,12 @@ impl<'a> TailWriter<'a> {
 
         audit.push_checkpoint(&newest);
         let stale_at = audit.stale_at();
-        let AuditSummary { saved, expired, .. } = audit.finish().await?;
+        let AuditSummary {
+            saved,
+            expired,
+            erased,
+            ..
+        } = audit.finish().await?;
         let saved = saved.context("the checkpoint does not settle the audit")?;
         checkpoints.push(newest.clone());
 
@@ -238,6 +272,7 @@ impl<'a> TailWriter<'a> {
         self.audit = saved;
         self.stale_at = stale_at;
         self.has_removal |= !expired.declarations().is_empty();
+        self.has_erasure |= self.has_removal || !erased.is_empty();
         Ok(())
     }
 }
@@ -250,6 +285,7 @@ async fn continued_manifest(
     let published = ManifestState::find(&location.storage).await?;
     let manifest = published
         .manifest
+        .filter(|manifest| !manifest.generations.is_empty())
         .ok_or(NeedsGeneration("the backup is empty"))?;
     require_continued(&cluster.0, location, &manifest).await?;
     Ok((published.number, manifest))

@@ -9,12 +9,12 @@ use super::{FILE_BYTES, NEVER_CHECKED, Run};
 use crate::backup::audit;
 use crate::backup::encoding::{
     Reference, Value, ValueName, decode_prefixes, decode_references, decode_values, digest_prefix,
-    encode_prefixes, encode_references, encode_values,
+    encode_prefixes, encode_references,
 };
 use crate::backup::expiry::parse_entry;
 use crate::backup::location::{EntryReader, overlap};
-use crate::backup::manifest::{AbsentFile, ValueFile};
-use crate::backup::published::{DIGESTS, VALUES, run_number};
+use crate::backup::manifest::AbsentFile;
+use crate::backup::published::{DIGESTS, run_number};
 
 impl Run<'_> {
     /// Copies the values that these entries refer to, and lists those that no node has. They are
@@ -205,14 +205,11 @@ impl Run<'_> {
         entries: &Range<u64>,
         values: &[Value],
     ) -> anyhow::Result<()> {
-        if !values.is_empty() {
-            let stored = ValueFile {
-                entries: entries.clone(),
-                file: self.store(VALUES, encode_values(values)).await?,
-                digests: Some(self.store(DIGESTS, encode_prefixes(values)).await?),
-            };
-            self.manifest.values.push(stored);
-        }
+        let location = self.context.location;
+        let stored = location
+            .store_values(self.manifest.number, entries, values)
+            .await?;
+        self.manifest.values.extend(stored);
         Ok(())
     }
 

@@ -16,13 +16,17 @@ use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::succession::PolicyFollower;
 
+mod comments;
+
+pub use comments::with_comments;
+
 /// 128 bits, because a forger would have to match one given ID.
-pub(super) const ID_BYTES: usize = 16;
+pub const ID_BYTES: usize = 16;
 
 /// One change of members without the earlier members' signatures.
-pub(super) struct Recovery {
+pub struct Recovery {
     /// A digest of the new members, and of the checkpoint that added the last of them.
-    pub(super) id: String,
+    pub id: String,
     /// Its first entry. The earlier members signed no checkpoint beyond it.
     seq: Seq,
     /// The members that it replaced.
@@ -31,10 +35,10 @@ pub(super) struct Recovery {
 }
 
 /// A policy after all of a ledger's changes, if its owner accepts the recoveries among them.
-pub(super) struct FollowedPolicy {
-    pub(super) recoveries: Vec<Recovery>,
+pub struct FollowedPolicy {
+    pub recoveries: Vec<Recovery>,
     /// It has `former` lines for the earlier members, and no `witnessed` line.
-    pub(super) policy: Policy,
+    pub policy: Policy,
 }
 
 impl std::fmt::Display for Recovery {
@@ -55,7 +59,7 @@ impl std::fmt::Display for Recovery {
 }
 
 /// Follows the receipts of all changes, which need not be verified.
-pub(super) async fn follow_cluster(
+pub async fn follow_cluster(
     cluster: &Source,
     trusted: &Policy,
     changes: &[Receipt],
@@ -72,7 +76,7 @@ pub(super) async fn follow_cluster(
 
 /// `ends` has the sizes at which the earlier members' authority ends, by a recovery's first entry.
 /// The default is that entry.
-fn follow(
+pub(crate) fn follow(
     trusted: &Policy,
     changes: &[Receipt],
     ends: &BTreeMap<Seq, TreeSize>,
@@ -241,12 +245,12 @@ impl Recovery {
 }
 
 impl FollowedPolicy {
-    pub(super) fn newest_id(&self) -> Option<String> {
+    pub fn newest_id(&self) -> Option<String> {
         self.recoveries.last().map(|recovery| recovery.id.clone())
     }
 
     /// Fails unless the owner of `trusted` named each recovery, and gives up no safety by it.
-    pub(super) fn require_accepted(&self, trusted: &Policy, ids: &[String]) -> anyhow::Result<()> {
+    pub fn require_accepted(&self, trusted: &Policy, ids: &[String]) -> anyhow::Result<()> {
         ensure!(
             self.policy.required_nodes() > 1 || trusted.required_nodes() < 2,
             "the recovered cluster has one node, whose cosignature alone would be enough: add \
@@ -281,7 +285,7 @@ impl FollowedPolicy {
 ///
 /// A recovered node signs alone until others have joined. A line for that time would let it sign
 /// any history of that size, for ever.
-pub(super) fn without_new_former_lines(
+pub fn without_new_former_lines(
     policy: &Policy,
     trusted: &Policy,
     is_unwanted: impl Fn(usize) -> bool,

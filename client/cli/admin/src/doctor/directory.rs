@@ -1,0 +1,108 @@
+//! The check that the newest records of a ledger's directory can be restored.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use candor_client::LedgerDirectory;
+use candor_services::backup::{self as stored, Location};
+
+use super::report::{Check, Finding, Status};
+use super::{Installation, age, backup, format_roughly};
+
+/// A continuous backup has a record within seconds.
+const LAG_MAX: Duration = Duration::from_mins(1);
+const GUIDE: &str = "see docs/guides/restore.md";
+
+/// A ledger's directory.
+pub struct Directory {
+    pub path: PathBuf,
+    /// The location that it is backed up to.
+    pub backup: Option<String>,
+    pub has_recovery_key: bool,
+}
+
+impl Directory {
+    pub(super) async fn check_backup(
+        &self,
+        installation: &Installation<'_>,
+    ) -> anyhow::Result<Vec<Finding>> {
+        if let Ok(problem) =
+            std::fs::read_to_string(self.path.join(LedgerDirectory::BACKUP_PROBLEM))
+        {
+            return Ok(vec![
+                Check::Backup.failed(format!("the backup on this machine: {problem}"), GUIDE),
+            ]);
+        }
+
+        let mut findings = Vec::new();
+        if let Some(location) = installation.options.backup {
+            findings = backup::check(installation, Some(location)).await?;
+        }
+        let Some(location) = &self.backup else {
+            if findings.is_empty() {
+                findings.push(Check::Backup.warning(
+                    "the directory has no backup",
+                    "pass `--backup LOCATION` to `candor serve` once",
+                ));
+            }
+            return Ok(findings);
+        };
+
+        // A server that runs as a service has a bucket's credentials, and this command may not.
+        let reported = backup::check_continuous(installation, &format!("`{location}`"));
+        if location.contains("://") && reported.status == Status::Ok {
+            findings.push(reported);
+        } else {
+            // A generation may replace the files while they are read.
+            let mut compared = self.compare(installation, location).await;
+            if compared.is_err() {
+                compared = self.compare(installation, location).await;
+            }
+            findings.push(
+                compared.unwrap_or_else(|error| Check::Backup.failed(format!("{error:#}"), GUIDE)),
+            );
+        }
+
+        if !self.has_recovery_key {
+            let action = format!("run `candor backup key {}`", self.path.display());
+            findings.push(Check::Backup.warning(
+                "the backup has no keys, so a restore needs your own copy of them",
+                &action,
+            ));
+        }
+        Ok(findings)
+    }
+
+    async fn compare(
+        &self,
+        installation: &Installation<'_>,
+        location: &str,
+    ) -> anyhow::Result<Finding> {
+        let source = installation.cluster.source()?;
+        let root = Location::open(location, None, false)?;
+        anyhow::ensure!(
+            stored::is_continued(&root, &source).await? != Some(false),
+            "`{location}` has entries that this directory lacks"
+        );
+
+        let branch = stored::own_branch(&root, &source).await?;
+        let lag = stored::oldest_missing(&branch, &source).await?.map(age);
+        anyhow::ensure!(
+            !self.has_recovery_key || stored::keys::are_stored(&branch).await?,
+            "`{location}` lacks the keys"
+        );
+
+        let Some(lag) = lag else {
+            return Ok(Check::Backup.ok(format!("`{location}` has every record")));
+        };
+        let message = format!(
+            "`{location}` lacks the records of the last {}",
+            format_roughly(lag)
+        );
+        Ok(if lag > LAG_MAX {
+            Check::Backup.failed(message, GUIDE)
+        } else {
+            Check::Backup.ok(message)
+        })
+    }
+}

@@ -1,0 +1,195 @@
+//! Decides whether the directory may be written to, and runs what a writer needs.
+
+use std::io::Write as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
+
+use candor_admin::init::quoted;
+use candor_client::LedgerDirectory;
+use candor_client::operator::AlarmCode;
+use candor_services::anchor::{self, Destination, DirectoryBackup};
+use candor_services::backup::keys::Owner;
+use candor_services::backup::{self, DirectoryId, Location};
+use candor_storage::file;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::node::Node;
+use super::{backup_location, keys, layout};
+
+/// A write waits this long for the backup, well within a client's timeout.
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(4);
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// A shorter run learns of a failing backup when it closes the ledger.
+const LONG_RUN: Duration = Duration::from_secs(30);
+/// Shorter than the time for which a client waits for its server to end.
+const LAST_COPY_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Who runs a server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Foreground,
+    OnDemand,
+    Restore,
+}
+
+/// Waits until the node wants to write, and then opens its gate or refuses.
+pub(super) async fn decide(node: &Node) -> anyhow::Result<()> {
+    if Path::new(LedgerDirectory::READ_ONLY).exists() {
+        let message = "the ledger's directory is read-only, and this would be recorded, as reads of contents are";
+        node.gate.refuse(message.to_owned());
+        return Ok(());
+    }
+
+    node.gate.asked().await;
+    // A backup that cannot be reached is reported when it cannot be written either.
+    if !node.gate.is_open()
+        && let Ok(Ok(Some(location))) = timeout(COMPARE_TIMEOUT, backup_ahead(node)).await
+    {
+        file::replace(Path::new(layout::BEHIND), location)?;
+    }
+    if let Ok(location) = fs::read_to_string(layout::BEHIND) {
+        node.gate.refuse(describe_behind(&location)?);
+        return Ok(());
+    }
+
+    if is_copy() {
+        warn(
+            "this directory was copied or moved, and is now written to. Never use the original \
+             again: an auditor cannot tell two histories from a forgery",
+        );
+    }
+    let id = serde_json::to_vec(&DirectoryId::of(Path::new("."))?)?;
+    if fs::read(layout::WRITER).ok().as_ref() != Some(&id) {
+        file::replace(Path::new(layout::WRITER), id)?;
+    }
+    file::replace(Path::new(layout::UNFINISHED), "")?;
+    node.gate.open();
+    Ok(())
+}
+
+/// Returns whether the last writer was killed, or could not finish its backup. A copy leaves that to
+/// the original.
+pub(super) fn has_unfinished_work() -> bool {
+    Path::new(layout::UNFINISHED).exists() && !is_copy()
+}
+
+fn is_copy() -> bool {
+    let writer =
+        serde_json::from_slice::<DirectoryId>(&fs::read(layout::WRITER).unwrap_or_default());
+    writer.is_ok_and(|writer| DirectoryId::of(Path::new(".")).is_ok_and(|own| own != writer))
+}
+
+/// Returns the backup's location, if it goes on after the directory's last entry.
+async fn backup_ahead(node: &Node) -> anyhow::Result<Option<String>> {
+    let Some(location) = backup_location(Path::new("."))? else {
+        return Ok(None);
+    };
+
+    let source = node.cluster.source()?;
+    let size = node.operator.status().await?.ledger_size;
+    let branch = backup::own_branch(&Location::open(&location, None, false)?, &source).await?;
+    Ok(backup::is_ahead(&branch, &source, size)
+        .await?
+        .then_some(location))
+}
+
+fn describe_behind(location: &str) -> io::Result<String> {
+    let directory = std::env::current_dir()?.display().to_string();
+    Ok(format!(
+        "this directory is older than its backup, as after a rollback of the disk, so it records \
+         nothing. To catch up, run `candor restore {} {}`",
+        quoted(location),
+        quoted(&directory)
+    ))
+}
+
+/// Runs the anchor during `serving`, and until the backup has what that recorded.
+pub(super) async fn with_anchor(
+    node: &Node,
+    destination: Destination,
+    mode: Mode,
+    serving: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
+    let is_backed_up = !matches!(destination, Destination::Unusable(_))
+        || backup_location(Path::new(".")).is_ok_and(|location| location.is_some());
+    let backup = DirectoryBackup {
+        destination,
+        client: layout::OPERATOR_CLIENT.into(),
+        problem_file: LedgerDirectory::BACKUP_PROBLEM.into(),
+        resumes: mode == Mode::OnDemand && !has_unfinished_work(),
+        last_copy_timeout: if mode == Mode::Restore {
+            Duration::MAX
+        } else {
+            LAST_COPY_TIMEOUT
+        },
+        owner: Arc::new(Owner::new(
+            keys::read_for_backup,
+            layout::CLIENT_CONFIG.into(),
+        )?),
+        gate: node.gate.clone(),
+    };
+
+    let mut served = Ok(());
+    let mut has_written = false;
+    let stop = Box::pin(async {
+        served = tokio::select! {
+            biased;
+            never = watch(node, mode) => match never {},
+            served = serving => served,
+        };
+        has_written = node.gate.is_open();
+    });
+    // The anchor reads its configuration first, so that a client sees an error in it.
+    Box::pin(anchor::run_directory(
+        Path::new(layout::ANCHOR_CONFIG),
+        &backup,
+        stop,
+    ))
+    .await?;
+
+    let owes_copy = is_backed_up && backup.problem_file.exists();
+    if has_written && !owes_copy {
+        drop(fs::remove_file(layout::UNFINISHED));
+    }
+    served
+}
+
+/// Follows the clock, and tells the user what nobody would find in a log.
+async fn watch(node: &Node, mode: Mode) -> std::convert::Infallible {
+    let started = Instant::now();
+    let mut was_ahead = false;
+    let mut was_failing = false;
+    loop {
+        let status = node.operator.status_with_alarms().await;
+        for alarm in status.into_iter().flat_map(|status| status.alarms) {
+            match alarm.code {
+                // A paused machine looks like this. No other node could tell, and a restart accepts it too.
+                Some(AlarmCode::ClockStepped) => drop(node.operator.accept_clock().await),
+                Some(AlarmCode::LedgerTimeAhead) if !was_ahead => {
+                    was_ahead = true;
+                    warn(&format!(
+                        "{}, so new records are dated too late until the clock has caught up: check the clock",
+                        alarm.message
+                    ));
+                }
+                _ => {}
+            }
+        }
+
+        if mode == Mode::OnDemand && started.elapsed() > LONG_RUN {
+            let problem = fs::read_to_string(LedgerDirectory::BACKUP_PROBLEM);
+            if !was_failing && let Ok(problem) = &problem {
+                warn(&format!("the ledger's backup has a problem: {problem}"));
+            }
+            was_failing = problem.is_ok();
+        }
+        sleep(WATCH_INTERVAL).await;
+    }
+}
+
+/// The client that started this server passes such a line on. It may be gone.
+pub(super) fn warn(warning: &str) {
+    drop(writeln!(io::stderr(), "warning: {warning}"));
+}

@@ -1,0 +1,174 @@
+//! Chooses the branch to read: by a trust policy, or as the one that was last in use.
+
+use std::collections::BTreeMap;
+
+use anyhow::bail;
+use candor_ledger::entry::{Body, Entry, MemberChange};
+use candor_ledger::policy::Policy;
+use candor_ledger::recovery::Recoveries;
+
+use super::{Branch, Branches, MAIN, last_restore, name_of};
+use crate::recovery::{FollowedPolicy, follow};
+
+impl Branches {
+    /// Returns the branch whose nodes a policy names.
+    pub fn of_policy(&self, policy: &Policy) -> &Branch {
+        let Some(members) = policy.members() else {
+            return self.last_written();
+        };
+
+        let has_member = |branch: &&Branch| {
+            let own = branch.own_cosigners();
+            members.iter().any(|member| own.contains(&member.key))
+        };
+        self.later.iter().rfind(has_member).unwrap_or(&self.main)
+    }
+
+    /// Returns the branch with the newest checkpoint.
+    pub fn last_written(&self) -> &Branch {
+        let with_end = self.all().filter(|branch| branch.end.is_some());
+        with_end
+            .max_by_key(|branch| branch.sealed())
+            .unwrap_or(&self.main)
+    }
+
+    /// Chooses for a restore with a policy, and returns that policy with the accepted recoveries.
+    ///
+    /// Fails if the policy's branch has ended, and the ledger has gone on in another: restoring the
+    /// old one unasked would lose those records, and undo those erasures.
+    pub async fn for_restore(
+        &self,
+        policy: &Policy,
+        name: Option<&str>,
+        accepted: &[String],
+    ) -> anyhow::Result<(&Branch, Policy)> {
+        let own = self.of_policy(policy);
+        let is_accepted = |branch: &&Branch| {
+            let newest = branch
+                .follow(policy)
+                .ok()
+                .and_then(|followed| followed.newest_id());
+            newest.is_some_and(|id| accepted.contains(&id))
+        };
+        let branch = match (name, self.later.iter().rfind(is_accepted)) {
+            (Some(name), _) => self.named(name)?,
+            (None, Some(branch)) => branch,
+            (None, None) if accepted.is_empty() => {
+                self.require_no_successor(own, policy).await?;
+                own
+            }
+            (None, None) => bail!(
+                "no branch begins with that recovery: run the command without `--accept-recovery`"
+            ),
+        };
+
+        let followed = branch.follow(policy)?;
+        if branch.name == own.name || followed.recoveries.is_empty() {
+            return Ok((branch, policy.clone()));
+        }
+        followed.require_accepted(policy, accepted)?;
+        Ok((branch, followed.policy))
+    }
+
+    /// Chooses the branch that was last in use, for a restore that trusts them all. Fails if it may
+    /// be a copy beside which the real ledger went on.
+    pub async fn in_use(&self) -> anyhow::Result<&Branch> {
+        let mut used = Vec::new();
+        for branch in self.all() {
+            if branch.problem.is_some() {
+                bail!(
+                    "a branch is damaged, so choose one with `--branch NAME`:{}",
+                    self.lines()
+                );
+            }
+            // The restore reports what cannot be read.
+            if branch.end.is_some() && branch.was_used().await.unwrap_or(true) {
+                used.push(branch);
+            }
+        }
+
+        let Some(last) = used.iter().copied().max_by_key(|branch| branch.sealed()) else {
+            return Ok(self.last_written());
+        };
+        if used
+            .iter()
+            .any(|other| other.name != last.name && !other.ended_before(last))
+        {
+            bail!(
+                "two copies of the ledger were in use side by side, so choose the real one with `--branch NAME`:{}",
+                self.lines()
+            );
+        }
+
+        // A later restore has the same records, and the checkpoints of the evidence made since.
+        let continues = |branch: &&Branch| branch.continues(last);
+        Ok(self.later.iter().rfind(continues).unwrap_or(last))
+    }
+
+    async fn require_no_successor(&self, own: &Branch, policy: &Policy) -> anyhow::Result<()> {
+        for branch in self.later.iter().rev() {
+            if !branch.continues(own)
+                || (own.end.is_some() && !branch.was_used().await.unwrap_or(true))
+            {
+                continue;
+            }
+
+            let recoveries = branch.follow(policy)?.recoveries;
+            let flags: Vec<_> = recoveries
+                .iter()
+                .map(|recovery| format!("--accept-recovery {}", recovery.id))
+                .collect();
+            if !flags.is_empty() {
+                bail!(
+                    "the policy proves the branch `{own}`, but the ledger was restored since, and \
+                     went on in `{later}`. If that restore was yours and no practice, add `{flags}`. \
+                     For the policy's own, add `--branch {own}`:{lines}",
+                    own = own.name,
+                    later = branch.name,
+                    flags = flags.join(" "),
+                    lines = self.lines()
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn lines(&self) -> String {
+        self.all()
+            .flat_map(|branch| ["\n  ".to_owned(), branch.to_string()])
+            .collect()
+    }
+}
+
+impl Branch {
+    fn follow(&self, policy: &Policy) -> anyhow::Result<FollowedPolicy> {
+        follow(policy, &self.changes, &BTreeMap::new())
+    }
+
+    fn continues(&self, other: &Self) -> bool {
+        self.end.is_some() && self.descends_from(other) && other.ended_before(self)
+    }
+
+    fn descends_from(&self, other: &Self) -> bool {
+        let restores = Recoveries::in_receipts(&self.changes);
+        let mut lineage = restores
+            .iter()
+            .filter_map(|restore| name_of(restore, &self.changes));
+        self.name != other.name && (other.name == MAIN || lineage.any(|name| name == other.name))
+    }
+
+    /// Returns the keys of the nodes that have joined since its restore, which no other branch has.
+    fn own_cosigners(&self) -> Vec<[u8; 32]> {
+        let first = last_restore(&self.changes).map(|restore| restore.seq);
+        let mut keys = Vec::new();
+        for change in &self.changes {
+            if let Ok(entry) = Entry::parse(&change.entry)
+                && Some(entry.seq) >= first
+                && let Body::Member(MemberChange::Join(member)) = entry.body
+            {
+                keys.push(member.cosigner);
+            }
+        }
+        keys
+    }
+}

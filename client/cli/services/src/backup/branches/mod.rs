@@ -1,0 +1,235 @@
+//! Branches: each restore begins a history of its own, which never writes to its parent's files.
+//!
+//! ```text
+//! manifest, entries/, ...   the first branch, `main`
+//! branch-NAME/              a later one, which is a complete backup too
+//! branches/NAME             the receipts of its changes of members and keys, as a JSON list
+//! ```
+//!
+//! NAME comes from the entry of the ledger's newest restore, so a writer finds its branch by itself.
+//! Nothing here is trusted: it only selects the branch that is then audited.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use anyhow::Context as _;
+use candor_ledger::digest::sha3_256;
+use candor_ledger::escape::escaped;
+use candor_ledger::receipt::Receipt;
+use candor_ledger::recovery::{Recoveries, Recovery};
+use candor_ledger::time::Micros;
+
+use super::checkpoints::ParsedCheckpoint;
+use super::continuity::ends_of;
+use super::history::History;
+use super::location::Location;
+use super::manifest::Manifest;
+use super::published::ManifestState;
+use crate::human::Count;
+
+mod choice;
+pub(super) mod erasure;
+pub(super) mod writer;
+
+const MAIN: &str = "main";
+const LIST: &str = "branches";
+
+/// The branches of a backup, oldest first.
+pub struct Branches {
+    main: Branch,
+    later: Vec<Branch>,
+}
+
+/// One history of a ledger.
+pub struct Branch {
+    /// `main`, or the time of its restore with a few hexadecimal digits.
+    pub name: String,
+    /// Its files.
+    pub location: Location,
+    changes: Vec<Receipt>,
+    /// Its last checkpoint, if it has a generation.
+    end: Option<ParsedCheckpoint>,
+    /// Why it cannot be read.
+    problem: Option<String>,
+}
+
+impl Branches {
+    /// Reads the list. A branch that is damaged keeps no other from being used.
+    pub async fn read(root: &Location) -> anyhow::Result<Self> {
+        let mut later = Vec::new();
+        for name in names(root).await?.unwrap_or_default() {
+            // Its owner has deleted its directory.
+            let Ok(location) = root.branch(Some(&folder(&name)), false) else {
+                continue;
+            };
+            later.push(Branch::new(name, location));
+        }
+
+        let mut main = Branch::new(MAIN.to_owned(), root.branch(None, false)?);
+        if !later.is_empty() {
+            for branch in later.iter_mut().chain([&mut main]) {
+                branch.problem = branch
+                    .load(root)
+                    .await
+                    .err()
+                    .map(|error| format!("{error:#}"));
+            }
+        }
+        later.sort_by_key(Branch::began);
+        Ok(Self { main, later })
+    }
+
+    /// Returns all branches, oldest first.
+    pub fn all(&self) -> impl Iterator<Item = &Branch> {
+        std::iter::once(&self.main).chain(&self.later)
+    }
+
+    /// Returns the branch with this name.
+    pub fn named(&self, name: &str) -> anyhow::Result<&Branch> {
+        self.all()
+            .find(|branch| branch.name == name)
+            .with_context(|| format!("the backup has no branch `{name}`: see `candor backup list`"))
+    }
+
+    /// Lists the branches, and marks one. Returns `None` if there is only that one.
+    pub fn describe(&self, used: &Branch) -> Option<String> {
+        if self.later.is_empty() {
+            return None;
+        }
+
+        let line = |branch: &Branch| {
+            let mark = if branch.name == used.name { '*' } else { ' ' };
+            format!("{mark} {branch}")
+        };
+        let lines: Vec<_> = self.all().map(line).collect();
+        Some(format!(
+            "branches (`--branch NAME` takes another than *):\n{}",
+            lines.join("\n")
+        ))
+    }
+}
+
+impl Branch {
+    fn new(name: String, location: Location) -> Self {
+        Self {
+            name,
+            location,
+            changes: Vec::new(),
+            end: None,
+            problem: None,
+        }
+    }
+
+    async fn load(&mut self, root: &Location) -> anyhow::Result<()> {
+        if self.name != MAIN {
+            let file = format!("{LIST}/{}", self.name);
+            self.changes = root.read(&file, |bytes| decode_changes(&bytes)).await?;
+        }
+        self.end = ends_of(&self.location, &self.manifest().await?)
+            .await?
+            .pop();
+        Ok(())
+    }
+
+    /// Returns an empty manifest if no run has completed.
+    async fn manifest(&self) -> anyhow::Result<Manifest> {
+        let published = ManifestState::find(&self.location.storage).await?;
+        if published.manifest.is_none() {
+            published.require_intact()?;
+        }
+        Ok(published.manifest.unwrap_or_default())
+    }
+
+    /// Returns the time of its restore. `None`, for `main`, sorts before every time.
+    fn began(&self) -> Option<Micros> {
+        last_restore(&self.changes).map(|restore| restore.time)
+    }
+
+    fn sealed(&self) -> Option<Micros> {
+        self.end.as_ref().map(|end| end.sealed)
+    }
+
+    /// Returns whether nothing was added to it since the other began, as after a real loss.
+    fn ended_before(&self, other: &Self) -> bool {
+        self.sealed() <= other.began()
+    }
+
+    /// Returns whether anybody recorded or erased anything since its restore.
+    async fn was_used(&self) -> anyhow::Result<bool> {
+        let Some(restore) = last_restore(&self.changes) else {
+            return Ok(true);
+        };
+        let history = History::from(&self.location, &self.manifest().await?, restore.seq.0).await?;
+        history.has_change().await
+    }
+}
+
+impl fmt::Display for Branch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:24}  ", self.name)?;
+        match (&self.problem, &self.end) {
+            (Some(problem), _) => write!(f, "cannot be read: {}", escaped(problem)),
+            (None, Some(end)) => write!(
+                f,
+                "{} entries, until {:.19} UTC",
+                Count(end.size),
+                end.sealed.to_string().replace('T', " ")
+            ),
+            (None, None) => f.write_str("empty"),
+        }
+    }
+}
+
+fn folder(name: &str) -> String {
+    format!("branch-{name}")
+}
+
+/// Returns the names of the later branches, or `None` if the location cannot list its files.
+async fn names(root: &Location) -> anyhow::Result<Option<BTreeSet<String>>> {
+    let Some(files) = root.list_with_deleted(LIST).await? else {
+        return Ok(None);
+    };
+
+    // A name becomes a part of a path.
+    let is_valid = |name: &&str| {
+        name.bytes()
+            .all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
+    };
+    let names = files
+        .iter()
+        .filter_map(|file| file.strip_prefix(LIST)?.strip_prefix('/'));
+    Ok(Some(names.filter(is_valid).map(str::to_owned).collect()))
+}
+
+fn last_restore(changes: &[Receipt]) -> Option<Recovery> {
+    Recoveries::in_receipts(changes)
+        .into_iter()
+        .rfind(|recovery| recovery.is_restore)
+}
+
+/// Names the branch of a restore, such as `2027-01-31-142501-9f3ab2`.
+fn name_of(restore: &Recovery, changes: &[Receipt]) -> Option<String> {
+    let first = changes
+        .iter()
+        .find(|change| change.proof.index == restore.seq)?;
+    let time = restore.time.to_string().replace('T', "-").replace(':', "");
+    Some(format!(
+        "{time:.17}-{:.6}",
+        hex::encode(sha3_256(&first.entry))
+    ))
+}
+
+fn encode_changes(changes: &[Receipt]) -> anyhow::Result<Vec<u8>> {
+    let texts = changes
+        .iter()
+        .map(|change| String::from_utf8(change.encode()));
+    Ok(serde_json::to_vec(&texts.collect::<Result<Vec<_>, _>>()?)?)
+}
+
+fn decode_changes(bytes: &[u8]) -> Option<Vec<Receipt>> {
+    let texts: Vec<String> = serde_json::from_slice(bytes).ok()?;
+    texts
+        .iter()
+        .map(|text| Receipt::parse(text.as_bytes()).ok())
+        .collect()
+}

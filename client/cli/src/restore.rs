@@ -1,0 +1,130 @@
+//! `candor restore` and `candor backup key`: a ledger's directory from its backup and one key.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::Context as _;
+use candor_local::serve::{self, RestoreOptions, Restored};
+use candor_services::backup::keys::RecoveryKey;
+use clap::Args;
+use serde_json::json;
+
+use crate::backup::{describe_missing_outputs, format_time, progress_callback};
+use crate::common::local_ledger;
+use crate::common::output::{Count, Lines, Output};
+use crate::common::session::{block_on, read_text};
+
+/// Restore a ledger's directory from its backup, with its keys and settings.
+///
+/// The records are audited on the way. The directory is then ready for use, and is backed up to a new
+/// branch in the same location. For a cluster, see `candor backup restore`.
+#[derive(Args)]
+#[command(after_help = "\
+Examples:
+  candor restore /mnt/backups/candor ledger --key recovery.key
+  candor restore s3://backups/candor practice --key recovery.key --drill")]
+pub(crate) struct Arguments {
+    /// Backup directory or bucket.
+    #[arg(value_name = "LOCATION")]
+    location: String,
+    /// A new directory, or the ledger's own if it has lost its records or is older than its backup.
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    /// File with the recovery key. Default: use the keys that the directory has.
+    #[arg(long, value_name = "FILE")]
+    key: Option<PathBuf>,
+    /// The branch to restore, from `candor backup list`. Default: the one that was last in use.
+    #[arg(long, value_name = "NAME")]
+    branch: Option<String>,
+    /// Restore for practice. The copy says so, and writes nothing to the backup or to witnesses.
+    #[arg(long)]
+    drill: bool,
+}
+
+pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCode> {
+    let read_key = |path: PathBuf| {
+        RecoveryKey::parse(&read_text(&path)?)
+            .with_context(|| format!("`{}` is not a recovery key", path.display()))
+    };
+    let options = RestoreOptions {
+        location: arguments.location,
+        directory: arguments.directory,
+        key: arguments.key.map(read_key).transpose()?,
+        branch: arguments.branch,
+        is_drill: arguments.drill,
+    };
+    let restored = block_on(Box::pin(serve::restore(&options, &progress_callback())))
+        .with_context(|| format!("cannot restore `{}`", options.directory.display()))?;
+
+    // The result says when the backup ends, and this command takes no other copies.
+    let mut warnings = restored.backup.warnings.clone();
+    warnings.retain(|warning| !warning.ends_with("`--reapply-from`"));
+    warnings.extend(
+        restored
+            .backup_problem
+            .as_ref()
+            .map(|problem| format!("the ledger's backup has a problem: {problem}")),
+    );
+    for warning in &warnings {
+        eprintln!("warning: {warning}");
+    }
+
+    let summary = restored.backup.backup;
+    let fields = json!({
+        "branch": restored.branch,
+        "entries": summary.entries,
+        "sealed": summary.sealed.map(|time| time.to_string()),
+        "missing_outputs": summary.missing_outputs,
+        "lost_values": restored.backup.lost_values,
+        "recovery": restored.recovery,
+        "warnings": warnings,
+    });
+    output.print(fields, || describe(&options, &restored))
+}
+
+fn describe(options: &RestoreOptions, restored: &Restored) -> String {
+    let directory = options.directory.display();
+    let summary = restored.backup.backup;
+    let mut text = Lines::default();
+    text.push(format_args!(
+        "Restored `{directory}` as of {}: {} entries, all proved.{}",
+        format_time(summary.sealed, "an unknown time"),
+        Count(summary.entries),
+        describe_missing_outputs(summary.missing_outputs)
+    ));
+
+    if options.is_drill {
+        text.push(
+            "This is a drill. Delete the directory when you are done: no erasure reaches it.",
+        );
+    } else {
+        text.push("Repeat any erasure or legal hold from after that time, and never use the old directory again.");
+        text.push(format_args!(
+            "Auditors need the new `{directory}/policy` for new evidence."
+        ));
+        if restored.backup_problem.is_none() {
+            text.push(format_args!(
+                "It is backed up to {} again.",
+                options.location
+            ));
+        }
+    }
+    if let Some(branches) = &restored.branches {
+        text.push(format_args!("\n{branches}"));
+    }
+    text.into_text()
+}
+
+/// Runs `candor backup key`.
+pub(crate) fn create_key(directory: &Path, output: Output) -> anyhow::Result<ExitCode> {
+    let file = serve::create_recovery_key(directory)?;
+    // Its server stores the keys, or says that it could not.
+    local_ledger::open_beside(&directory.join("client.toml"))?;
+
+    output.print(json!({ "file": file }), || {
+        format!(
+            "wrote `{}`: move it off this machine, because no restore works without it",
+            file.display()
+        )
+    })
+}

@@ -1,0 +1,282 @@
+"""A ledger on one machine lives through years of use and accidents, in a seeded order.
+
+After each step, a simple model says what must be readable and what must be gone, in the ledger and
+in every file of its backup. `$AGEING_SEEDS` lists other seeds, and those of `$AGEING_BUCKET_SEEDS`
+back up to MinIO. The console is needed for expiry, but no browser.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import random
+import shutil
+import signal
+import subprocess
+import tempfile
+import unittest
+from dataclasses import dataclass
+from pathlib import Path
+from unittest import mock
+
+from support import CANDOR, CONSOLE, free_port, wait_for
+
+import candor
+
+SEEDS = os.environ.get("AGEING_SEEDS", "1").split()
+BUCKET_SEEDS = os.environ.get("AGEING_BUCKET_SEEDS", "").split()
+EXTRA_STEPS = 2
+
+SETTINGS = """
+[retention]
+expire = true
+grace_days = 0
+
+[[retention.rule]]
+name = "trial-data"
+days = 0
+category = "trial"
+"""
+
+
+@dataclass
+class Case:
+    id: str
+    seq: int
+    category: str
+    digest: str
+    state: str = "readable"
+    is_held: bool = False
+
+
+class Life:
+    """One ledger, its backup, and the model of both."""
+
+    def __init__(self, test, seed, cleanup, in_bucket):
+        self.test, self.cleanup = test, cleanup
+        self.random = random.Random(seed)
+        self.folder = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
+        self.ledger = self.folder / "ledger"
+        self.bucket = self.start_minio() if in_bucket else None
+        self.location = "s3://backups/candor" if in_bucket else "backups"
+        self.cases = []
+
+    def start_minio(self):
+        import boto3
+
+        port = free_port()
+        variables = {
+            "MINIO_BROWSER": "off",
+            "MINIO_ROOT_USER": "candor",
+            "MINIO_ROOT_PASSWORD": "invented",
+            "AWS_ACCESS_KEY_ID": "candor",
+            "AWS_SECRET_ACCESS_KEY": "invented",
+            "AWS_ENDPOINT_URL": f"http://127.0.0.1:{port}",
+            "AWS_REGION": "us-east-1",
+            "AWS_ALLOW_HTTP": "true",
+        }
+        self.cleanup.enter_context(mock.patch.dict(os.environ, variables))
+        self.spawn(os.environ["MINIO"], "server", "minio", "--address", f"127.0.0.1:{port}")
+        wait_for(port)
+
+        bucket = boto3.resource("s3", region_name="us-east-1").create_bucket(Bucket="backups")
+        bucket.Versioning().enable()
+        return bucket
+
+    def spawn(self, *command, **options):
+        log = self.cleanup.enter_context((self.folder / "processes.log").open("a"))
+        options = {"stdout": log, "stderr": log, "stdin": subprocess.DEVNULL, **options}
+        process = self.cleanup.enter_context(subprocess.Popen(command, cwd=self.folder, **options))
+        self.cleanup.callback(process.kill)
+        return process
+
+    def run(self, line, *, program=CANDOR, status=0):
+        command = [program, *line.split()]
+        done = subprocess.run(command, cwd=self.folder, capture_output=True, text=True, check=False)
+        self.test.assertEqual(done.returncode, status, f"{line}: {done.stdout}{done.stderr}")
+        return done.stdout + done.stderr
+
+    def serve(self, *flags):
+        command = [CANDOR, "serve", "ledger", "--listen=127.0.0.1:0", *flags]
+        server = self.spawn(*command, stdout=subprocess.PIPE)
+        self.test.assertIn(b"is serving", server.stdout.readline())
+        return server
+
+    def begin(self):
+        server = self.serve("--backup", self.location)
+        self.record()
+        self.run(f"evidence decision:{self.cases[0].id} --config ledger --out first.json")
+        self.run("role grant administer owner --config ledger/administrator.toml")
+        (self.folder / "settings.toml").write_text(SETTINGS)
+        self.run("settings set settings.toml --config ledger/administrator.toml", program=CONSOLE)
+        self.run("settings confirm --revision 1 --config ledger", program=CONSOLE)
+        server.send_signal(signal.SIGINT)
+        self.test.assertEqual(server.wait(), 0)
+
+        shutil.copy(self.ledger / "policy", self.folder / "first.policy")
+        shutil.move(self.ledger / "recovery.key", self.folder)
+
+    def pick(self):
+        free = [case for case in self.cases if case.state == "readable" and not case.is_held]
+        if not free:
+            self.record()
+        return self.random.choice(free or self.cases[-1:])
+
+    def record(self):
+        with candor.open(self.ledger) as client:
+            for category in ("loan", "trial"):
+                name = f"case-{self.random.getrandbits(64):016x}"
+                fields = {"model": "credit-risk", "category": category}
+                added = client.add(name, fields, contents={"prompt": f"about {name}"})
+                self.cases.append(Case(name, added.seq, category, added.entry["body"]["content"]["prompt"]["digest"]))
+
+    def erase(self):
+        case = self.pick()
+        with candor.open(self.ledger) as client:
+            client.erase_decision(case.id, reason="request", approver="dpo")
+        case.state = "erased"
+
+    def hold(self):
+        case = self.pick()
+        with candor.open(self.ledger) as client:
+            client.set_hold(case.id, approver="legal")
+        case.is_held = True
+
+    def expire(self):
+        self.run("retention expire --approver dpo --config ledger", program=CONSOLE)
+        for case in self.cases:
+            if not case.is_held and (case.category == "trial" or case.state == "erased"):
+                case.state = "expired"
+
+    def rotate(self):
+        self.run("keys tenant rotate --config ledger")
+        self.run("keys rotate --current ledger/log.key --next next.key --config ledger/operator.toml")
+        shutil.move(self.folder / "next.key", self.ledger / "log.key")
+        # The last step of a rotation: a backup with the new file.
+        self.record()
+
+    def stop(self):
+        server = self.serve()
+        self.record()
+        self.erase()
+        server.send_signal(signal.SIGINT)
+        self.test.assertEqual(server.wait(), 0)
+
+    def kill(self):
+        server = self.serve()
+        self.record()
+        self.erase()
+        server.kill()
+        server.wait()
+
+    def practise(self):
+        restore = f"restore {self.location} practice --key recovery.key"
+        self.test.assertIn("add `--drill`", self.run(restore, status=1))
+        self.run(f"{restore} --drill")
+
+        with candor.open(self.folder / "practice") as client:
+            self.check_cases(client)
+            for case in self.cases[-2:]:
+                client.erase_decision(case.id, reason="practice", approver="dpo")
+        shutil.rmtree(self.folder / "practice")
+
+    def lose_the_machine(self):
+        shutil.rmtree(self.ledger)
+        self.run(f"restore {self.location} ledger --key recovery.key")
+
+    def roll_back(self):
+        shutil.copytree(self.ledger, self.folder / "snapshot")
+        self.record()
+        self.erase()
+        shutil.rmtree(self.ledger)
+        shutil.move(self.folder / "snapshot", self.ledger)
+
+        refusal = self.run("record add fork --field model=m --config ledger", status=1)
+        self.test.assertIn("older than its backup", refusal)
+        self.run(f"restore {self.location} ledger")
+
+    def grow(self):
+        network = f"127.{os.getpid() // 256 % 256}.{os.getpid() % 256}"
+        hosts = [f"{network}.{last}" for last in (81, 82, 83)]
+        steps = self.run("init --from ledger " + " ".join(hosts))
+        shutil.move(self.ledger / "data/node", self.folder / hosts[0])
+
+        for host in hosts:
+            variables = {"CANDOR_NODE_FOLDER": str(self.folder / host)}
+            for name, port in (("CLIENT", 7401), ("PEER", 7402), ("HTTP", 7403)):
+                variables[f"CANDOR_LISTEN_{name}"] = f"{host}:{port}"
+            config = f"deployment/hosts/{host}/node/node.toml"
+            self.spawn(CANDOR, "node", "--config", config, env=os.environ | variables)
+        for step in steps.splitlines():
+            if ". candor " in step:
+                self.run(step.split(". candor ")[1])
+
+        with candor.Client(config=self.folder / "deployment/tenant/client.toml") as client:
+            self.check_cases(client)
+        self.run("verify first.json --trust deployment/tenant/policy")
+
+    def check(self):
+        # The doctor only looks, so the backup is as the step has left it, unless that was a kill.
+        self.run("doctor --config ledger/operator.toml")
+        self.check_backup()
+        with candor.open(self.ledger) as client:
+            self.check_cases(client)
+        for policy in ("first.policy", "ledger/policy"):
+            self.run(f"verify first.json --trust {policy}")
+
+    def check_cases(self, client):
+        for case in self.cases:
+            kinds = [found.kind for found in client.find(decision=case.id)]
+            self.test.assertEqual("decision" in kinds, case.state != "expired", case)
+            self.test.assertEqual("hold" in kinds, case.is_held, case)
+            if case.state == "readable":
+                self.test.assertEqual(client.read(case.seq, "prompt"), f"about {case.id}")
+            else:
+                self.test.assertRaises(candor.CandorError, client.read, case.seq, "prompt")
+
+    def check_backup(self):
+        if self.bucket:
+            versions = [version for version in self.bucket.object_versions.all() if version.size]
+            stored = b"".join(version.get()["Body"].read() for version in versions)
+        else:
+            files = (self.folder / "backups").rglob("*")
+            stored = b"".join(file.read_bytes() for file in files if file.is_file())
+
+        values = stored_values(stored)
+        for case in self.cases:
+            self.test.assertEqual(case.id.encode() in stored, case.state != "expired", case)
+            self.test.assertEqual(case.digest in values, case.state == "readable", case)
+
+
+def stored_values(files):
+    """Returns the digests of the contents in a backup, each of which follows its tenant and length."""
+    digests = set()
+    for value in files.split(b"\x07default")[1:]:
+        start = 1 if value[0] < 0x80 else 2
+        length = value[0] if start == 1 else value[0] - 0x80 + (value[1] << 7)
+        digests.add("sha3-256:" + hashlib.sha3_256(value[start : start + length]).hexdigest())
+    return digests
+
+
+class Ageing(unittest.TestCase):
+    def live(self, life):
+        steps = [life.record, life.erase, life.hold, life.expire, life.rotate, life.stop]
+        steps += [life.kill, life.practise, life.lose_the_machine, life.roll_back]
+        steps += life.random.choices(steps, k=EXTRA_STEPS)
+        life.random.shuffle(steps)
+
+        for step in [life.begin, *steps]:
+            print(step.__name__, end=" ", flush=True)
+            step()
+            life.check()
+        life.grow()
+
+    def test_a_ledger_keeps_what_it_must_and_nothing_else_until_it_grows(self):
+        for seed in SEEDS + BUCKET_SEEDS:
+            with self.subTest(seed=seed), contextlib.ExitStack() as cleanup:
+                self.live(Life(self, int(seed), cleanup, in_bucket=seed in BUCKET_SEEDS))
+
+
+if __name__ == "__main__":
+    unittest.main()
