@@ -10,11 +10,12 @@ use std::time::Duration;
 use axum::http::HeaderValue;
 use bytes::Bytes;
 use candor_client::{
-    Attested, ChangeOptions, Client, Error, Fields, FieldsWithParameters, FingerprintFields,
-    GetOptions, Lookup, Provenance, SemanticFields, SetOptions, WaitFor, WaitingRecord,
+    Attested, ChangeOptions, Client, Error, ErrorCode, Fields, FieldsWithParameters,
+    FingerprintFields, GetOptions, Lookup, Provenance, SemanticFields, SetOptions, WaitFor,
+    WaitingRecord,
 };
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::{Metadata, Model, SemanticMatch};
+use candor_ledger::entry::{Body, Metadata, MissReason, Model, SemanticMatch, Subject};
 use candor_ledger::fingerprint::{self, FieldError, Fingerprint};
 use candor_ledger::time::Micros;
 use candor_records::privacy::encode_name;
@@ -42,11 +43,30 @@ const STORE_OVERHEAD_KIB: usize = 32;
 /// The number of superseded generations of a version that one store steps over.
 const MAX_GENERATION_STEPS: usize = 4;
 
+/// The reason of the gateway's own revocations, which only make room for a new response.
+const REFRESH_REASON: &str = "a caller asked for a fresh answer";
+
 /// A cached response, byte for byte as it was stored.
 pub(crate) struct CachedResponse {
     pub(crate) media_type: HeaderValue,
     pub(crate) value: Bytes,
     pub(crate) provenance: Provenance,
+}
+
+impl CachedResponse {
+    fn from_lookup(lookup: Lookup) -> Option<Self> {
+        let Lookup::Hit(hit) = lookup else {
+            return None;
+        };
+
+        let provenance = hit.provenance().clone();
+        let media_type = provenance.media_type.split(';').next().unwrap_or_default();
+        Some(Self {
+            media_type: HeaderValue::try_from(media_type).ok()?,
+            value: hit.into_value(),
+            provenance,
+        })
+    }
 }
 
 /// The result of a lookup.
@@ -99,6 +119,8 @@ pub(crate) struct CacheSlot {
     leader: Option<Leader>,
     /// True if the new response replaces the cached one.
     is_refresh: bool,
+    /// The model version under which the lookup missed, and why.
+    miss: Option<(String, MissReason)>,
 }
 
 /// A response to store in the cache.
@@ -152,6 +174,7 @@ impl Cache {
             flight,
             leader: None,
             is_refresh: max_age == Some(0),
+            miss: None,
         };
         if slot.is_refresh {
             return Ok(CacheLookup::Miss(Box::new(slot)));
@@ -164,7 +187,14 @@ impl Cache {
                 key.model_version = version;
             }
 
-            match self.get(route, &slot.key).await? {
+            let version = key.model_version.clone();
+            let lookup = self.read(route, &slot.key).await?;
+            slot.miss = match &lookup {
+                Lookup::Miss(miss) => Some((version, miss.reason.clone())),
+                Lookup::Hit(_) => None,
+            };
+
+            match CachedResponse::from_lookup(lookup) {
                 Some(cached) if max_age.is_none_or(|limit| age(&cached.provenance) <= limit) => {
                     return Ok(CacheLookup::Hit(Box::new(cached)));
                 }
@@ -193,27 +223,23 @@ impl Cache {
         route: &RouteSettings,
         fields: &(impl Fields + Sync),
     ) -> Result<Option<CachedResponse>, Error> {
+        self.read(route, fields)
+            .await
+            .map(CachedResponse::from_lookup)
+    }
+
+    async fn read(
+        &self,
+        route: &RouteSettings,
+        fields: &(impl Fields + Sync),
+    ) -> Result<Lookup, Error> {
         // The SDK batches only those lookups that have the default options.
         let lookup = Box::pin(self.client.get(fields, GetOptions::default()));
         let lookup = tokio::time::timeout(route.cache_lookup_timeout(), lookup).await;
         let timed_out = |_| Error::Unavailable {
             last: "the lookup timed out".to_owned(),
         };
-        let Lookup::Hit(hit) = lookup.map_err(timed_out)?? else {
-            return Ok(None);
-        };
-
-        let provenance = hit.provenance().clone();
-        let media_type = provenance.media_type.split(';').next().unwrap_or_default();
-        let Ok(media_type) = HeaderValue::try_from(media_type) else {
-            return Ok(None);
-        };
-
-        Ok(Some(CachedResponse {
-            media_type,
-            value: hit.into_value(),
-            provenance,
-        }))
+        lookup.map_err(timed_out)?
     }
 
     /// Stores a response. Unless the route pins a version, the key uses the reported one. Returns the
@@ -258,6 +284,10 @@ impl Cache {
 
             let model = key.model_name.clone();
             let version = key.model_version.clone();
+            if self.is_revoked(&slot, &version).await? {
+                return Ok(None);
+            }
+
             let result = self.write(route, &slot, &response).await;
             let observed = match observed {
                 Some(observed) if is_refused(&result, "model_superseded") => observed,
@@ -270,6 +300,34 @@ impl Cache {
             }
             steps += 1;
         }
+    }
+
+    /// Returns whether the key's last response is revoked. The ledger refuses only the same bytes
+    /// again, but a provider repeats its text under a new ID.
+    async fn is_revoked(&self, slot: &CacheSlot, version: &str) -> Result<bool, Error> {
+        // An erasure may have followed a revocation.
+        if let Some((looked_up, reason)) = &slot.miss
+            && looked_up == version
+            && *reason != MissReason::Erased
+        {
+            return Ok(*reason == MissReason::Revoked);
+        }
+
+        let subject = Subject::Fingerprint(self.client.fingerprint(&slot.key)?).to_string();
+        let trail = match Box::pin(self.client.auditlog(&subject)).await {
+            Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {
+                return Ok(false);
+            }
+            trail => trail?,
+        };
+        for recorded in trail.entries.iter().rev() {
+            match &recorded.entry.body {
+                Body::Revoke(revocation) => return Ok(revocation.reason != REFRESH_REASON),
+                Body::Reinstate(_) | Body::Write(_) => break,
+                _ => {}
+            }
+        }
+        Ok(false)
     }
 
     /// Writes a response under the slot's key. Returns `None` if an earlier response stays there.
@@ -311,9 +369,8 @@ impl Cache {
         };
 
         let options = ChangeOptions::default();
-        let reason = "a caller asked for a fresh answer";
         self.client
-            .revoke(fingerprint, value_digest.bytes, reason, options)
+            .revoke(fingerprint, value_digest.bytes, REFRESH_REASON, options)
             .await?;
         Ok(())
     }

@@ -31,7 +31,7 @@ pub(super) struct Record {
     contents: Vec<String>,
     /// Whether the gateway has verified it against a signed checkpoint.
     sealed: bool,
-    /// Whether it came from an import that was retracted. It then counts in no figure or verdict.
+    /// Whether it was retracted. It then counts in no figure or verdict.
     retracted: bool,
 }
 

@@ -162,7 +162,7 @@ fn assign_source_ids(call: &ApiCall, key: &str, records: &mut [NewRecord]) -> Ve
         let source_id = digest.to_string().into();
         record.record.insert(SOURCE_ID.to_owned(), source_id);
 
-        // A `source_id` alone marks an import, which can be retracted. A retraction must have no
+        // A `source_id` alone would mark an import. A retraction must have no
         // `capture`, and has the caller's own rights.
         if record.kind != retraction::KIND {
             record.record.insert(CAPTURE.to_owned(), "sdk".into());

@@ -7,7 +7,7 @@ use super::{Money, PriceRule, list};
 #[derive(Debug)]
 pub(crate) struct Cost {
     pub(crate) amount: Option<Money>,
-    /// `configured`, the name of the shipped list, or `unknown`.
+    /// `provider`, `configured`, the name of the shipped list, or `unknown`.
     pub(crate) source: String,
 }
 
@@ -15,6 +15,13 @@ impl Usage<'_> {
     /// Prices the model that answered. The list is in US dollars, so it adds to configured prices,
     /// which may be in any currency, only if the operator says so.
     pub(crate) fn cost(&self, configured: &[PriceRule]) -> Cost {
+        if self.stated_cost.is_some() {
+            return Cost {
+                amount: self.stated_cost,
+                source: "provider".to_owned(),
+            };
+        }
+
         let unknown = || Cost {
             amount: None,
             source: "unknown".to_owned(),
@@ -30,20 +37,38 @@ impl Usage<'_> {
                 && self.names().any(|name| rule.matches(name))
         };
         if let Some(rule) = configured.iter().find(applies) {
-            return Cost {
-                amount: Some(rule.cost(&self.tokens)),
+            return self.cost_by(rule).map_or_else(unknown, |amount| Cost {
+                amount: Some(amount),
                 source: "configured".to_owned(),
-            };
+            });
         }
 
         let may_use_list = configured.is_empty() || self.is_list_chosen;
-        if may_use_list && let Some(amount) = list::cost(self) {
+        if may_use_list
+            && self.cache_written_12h == 0
+            && let Some(amount) = list::cost(self)
+        {
             return Cost {
                 amount: Some(amount),
                 source: list::name().to_owned(),
             };
         }
         unknown()
+    }
+
+    fn cost_by(&self, rule: &PriceRule) -> Option<Money> {
+        let long = self.cache_written_12h;
+        if long == 0 {
+            return Some(rule.cost(&self.tokens));
+        }
+
+        let mut rest = self.tokens;
+        rest.input = rest.input.map(|count| count.saturating_sub(long));
+        rest.cache_written = rest.cache_written.map(|count| count.saturating_sub(long));
+        Some(
+            rule.cost(&rest)
+                .plus(rule.cache_write_12h?.exact_cost(long)),
+        )
     }
 }
 
@@ -69,6 +94,8 @@ mod tests {
             cache_written_1h: None,
             reasoning: None,
         },
+        cache_written_12h: 0,
+        stated_cost: None,
         has_media: false,
         has_uncounted_output: false,
         service_tier: None,

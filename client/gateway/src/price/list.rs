@@ -60,6 +60,7 @@ impl PriceRow {
             cached_input: price(),
             cache_write: price(),
             cache_write_1h: price(),
+            cache_write_12h: None,
             output: price()?,
         };
 

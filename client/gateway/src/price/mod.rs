@@ -40,6 +40,8 @@ pub(crate) struct PriceRule {
     cache_write: Option<Price>,
     /// Defaults to `cache_write`.
     cache_write_1h: Option<Price>,
+    /// It has no default, so such a call has no cost without it.
+    cache_write_12h: Option<Price>,
     output: Price,
 }
 
@@ -85,6 +87,7 @@ impl From<ModelPrice> for PriceRule {
             cached_input: price.cached_input,
             cache_write: None,
             cache_write_1h: None,
+            cache_write_12h: None,
             output: price.output,
         }
     }
@@ -120,6 +123,21 @@ impl PriceRule {
 }
 
 impl Money {
+    /// Returns `None` for an amount that is negative or absurdly large.
+    pub(crate) fn from_units(amount: f64) -> Option<Self> {
+        let picos: u64 = format!("{amount:.12}").replace('.', "").parse().ok()?;
+        Some(Self {
+            picos: picos.into(),
+        })
+    }
+
+    /// A tick, in which xAI bills, is a ten-billionth of a dollar.
+    pub(crate) fn from_ticks(ticks: u64) -> Self {
+        Self {
+            picos: u128::from(ticks) * 100,
+        }
+    }
+
     /// Adds two amounts, saturating on overflow.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {

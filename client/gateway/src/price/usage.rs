@@ -3,6 +3,7 @@
 use candor_ledger::time::Micros;
 use serde_json::{Map, Value, json};
 
+use super::Money;
 use crate::json::non_null_fields;
 
 /// The token counts of one call, as reported by the provider.
@@ -85,6 +86,10 @@ pub(crate) struct Usage<'a> {
     /// The model that answered.
     pub(crate) observed: Option<&'a str>,
     pub(crate) tokens: TokenUsage,
+    /// The part of `tokens.cache_written` that the provider retains for twelve hours.
+    pub(crate) cache_written_12h: u64,
+    /// The provider's own figure.
+    pub(crate) stated_cost: Option<Money>,
     /// Whether some tokens are of audio, images or video.
     pub(crate) has_media: bool,
     /// Whether the model wrote an unknown number of tokens.

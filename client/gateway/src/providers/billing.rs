@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::fields::{Fields as _, record_name};
+use crate::price::Money;
 
 /// Limits that keep a record small, whatever a server sends.
 const FIGURES_MAX: usize = 24;
@@ -28,6 +29,8 @@ pub(crate) struct Billing {
     pub(crate) region: Option<String>,
     /// True if a stream ended before its final count of output tokens.
     pub(crate) has_uncounted_output: bool,
+    /// What the provider says that it charged, in US dollars.
+    pub(crate) cost: Option<Money>,
 }
 
 impl Billing {
@@ -38,6 +41,15 @@ impl Billing {
             .keys()
             .map(|name| name.to_ascii_lowercase())
             .any(|name| kinds.iter().any(|kind| name.contains(kind)))
+    }
+
+    /// Returns the input tokens that the provider caches for twelve hours.
+    pub(crate) fn cache_written_12h(&self) -> u64 {
+        let figure = self
+            .figures
+            .iter()
+            .find(|(name, _)| name.ends_with(".ttl_12h_tokens"));
+        figure.map_or(0, |(_, count)| *count)
     }
 
     pub(super) fn set_tier(&mut self, tier: Option<&str>) {
@@ -55,6 +67,7 @@ impl Billing {
     /// Reads a usage object. Streams report running totals, so a later figure replaces an earlier.
     pub(super) fn read_figures(&mut self, usage: &Value) {
         self.read_below("", usage);
+        self.cost = stated_cost(usage).or(self.cost);
     }
 
     /// Collects the figures in `object` and its descendants. `prefix` is its path in the usage
@@ -85,6 +98,22 @@ impl Billing {
     }
 }
 
+fn stated_cost(usage: &Value) -> Option<Money> {
+    if let Some(ticks) = usage.count("cost_in_usd_ticks") {
+        return Some(Money::from_ticks(ticks));
+    }
+
+    let amount = |value: &Value| Money::from_units(value.as_f64()?);
+    let cost = amount(usage.at("cost")).or_else(|| amount(usage.at("cost").at("total_cost")))?;
+    // With the customer's own key, a router's `cost` is only its fee.
+    if usage.at("is_byok") == true {
+        return Some(cost.plus(amount(
+            usage.at("cost_details").at("upstream_inference_cost"),
+        )?));
+    }
+    Some(cost)
+}
+
 /// Accepts only what looks like a provider's own word, because these fields are permanent.
 fn identifier(text: &str) -> Option<String> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
@@ -92,4 +121,34 @@ fn identifier(text: &str) -> Option<String> {
         return None;
     }
     record_name(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_stated_cost_is_read_in_each_providers_form() {
+        let details = json!({"upstream_inference_cost": 0.02});
+        let cases = [
+            (
+                json!({"cost": 1.4e-7, "cost_details": details}),
+                Some("0.00000014"),
+            ),
+            (
+                json!({"cost": 0.001, "is_byok": true, "cost_details": details}),
+                Some("0.021"),
+            ),
+            (json!({"cost": 0.001, "is_byok": true}), None),
+            (json!({"cost": {"total_cost": 0.006}}), Some("0.006")),
+            (json!({"cost_in_usd_ticks": 37_756_000}), Some("0.0037756")),
+            (json!({"cost": -1}), None),
+        ];
+        for (usage, expected) in cases {
+            let cost = stated_cost(&usage).map(|cost| cost.to_string());
+            assert_eq!(cost.as_deref(), expected, "{usage}");
+        }
+    }
 }

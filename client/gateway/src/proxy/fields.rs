@@ -206,6 +206,8 @@ impl Call {
             is_deployment: self.parsed.api.names_deployments(),
             observed,
             tokens,
+            cache_written_12h: billing.cache_written_12h(),
+            stated_cost: billing.cost,
             has_media: billing.has_media(),
             has_uncounted_output: billing.has_uncounted_output,
             service_tier: billing.service_tier.as_deref(),

@@ -294,6 +294,7 @@ impl<'e> Builder<'e> {
         }
 
         let previous = std::mem::replace(&mut self.settings, request.settings.clone());
+        blocks.extend(dropped_settings(&previous, &request.settings));
         let previous: HashSet<_> = previous.iter().collect();
         blocks.extend(
             request
@@ -403,4 +404,31 @@ fn find_originals<'e>(records: &[Record<'e>]) -> BTreeMap<Seq, Record<'e>> {
         .into_iter()
         .filter_map(|(copy, original)| Some((copy, *by_seq.get(&original?)?)))
         .collect()
+}
+
+/// Without this, a reader would take the earlier settings to still apply.
+fn dropped_settings(previous: &[Block], current: &[Block]) -> Option<Block> {
+    fn name(setting: &Block) -> Option<&str> {
+        match &setting.part {
+            Part::Data { label, .. } => Some(label),
+            _ => None,
+        }
+    }
+
+    let kept: HashSet<_> = current.iter().filter_map(name).collect();
+    let dropped: Vec<_> = previous
+        .iter()
+        .filter_map(name)
+        .filter(|name| !kept.contains(name))
+        .collect();
+    if dropped.is_empty() {
+        return None;
+    }
+
+    // The names are the caller's text, which must not read as a remark.
+    let part = Part::Data {
+        label: "no longer set".to_owned(),
+        text: dropped.join(", "),
+    };
+    Some(Block::new(Speaker::Settings, part))
 }

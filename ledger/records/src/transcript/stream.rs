@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::json;
 use crate::wire::deltas::{Change, ItemEvent};
@@ -21,6 +21,9 @@ const REPEATED: [&str; 7] = [
     "role",
     "type",
 ];
+
+/// The lists beside the choices of a chunk. Each chunk that has one has all of it so far.
+const SOURCES: [&str; 2] = ["citations", "search_results"];
 
 /// The events that have nothing to read.
 const SILENT: [&str; 9] = [
@@ -78,6 +81,9 @@ pub(super) fn assemble(events: &[Value]) -> Vec<Value> {
         );
         bodies.push(json!({ "choices": [{ "index": index, "message": message }] }));
     }
+    if let Some(Value::Object(last)) = bodies.last_mut() {
+        last.append(&mut response.sources);
+    }
     if !response.items.is_empty() {
         bodies.push(json!({ "output": response.items.into_values().collect::<Value>() }));
     }
@@ -90,6 +96,7 @@ struct Assembly {
     choices: BTreeMap<u64, Choice>,
     /// Content blocks, or the items of the Responses API.
     items: BTreeMap<u64, Value>,
+    sources: Map<String, Value>,
     others: Vec<Value>,
 }
 
@@ -103,6 +110,12 @@ struct Choice {
 
 impl Assembly {
     fn add(&mut self, event: &Value) {
+        for name in SOURCES {
+            if !event.list(name).is_empty() {
+                self.sources.insert(name.to_owned(), event.at(name).clone());
+            }
+        }
+
         if event
             .list("choices")
             .iter()
