@@ -50,3 +50,17 @@ fn typed_model(text: &str) -> Option<Subject> {
         version: stored(version)?,
     }))
 }
+
+const TOTALS: &str = "total totals grandtotal subtotal sum summe zwischensumme gesamt gesamtergebnis \
+    gesamtsumme insgesamt totalrows totalgénéral";
+
+/// Returns whether a cell reads like `Grand Total` or `Sum (12 rows):`. `total-17` is an ID.
+pub(crate) fn is_totals_label(cell: &str) -> bool {
+    let label = cell
+        .split(" (")
+        .next()
+        .unwrap_or_default()
+        .trim_end_matches(':');
+    let label = label.to_lowercase().replace(' ', "");
+    TOTALS.split(' ').any(|word| word == label)
+}

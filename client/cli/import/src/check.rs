@@ -233,14 +233,21 @@ impl Checker {
         let input = inputs.get(source.position.file)?;
         let row = &*source.parsed_row()?;
 
-        if let Ok(columns) = row.columns.clone()
-            && let Some(mapped) = input
-                .mapper
-                .map_without_former_aliases(columns, row.as_typed.as_ref())
-            && let Ok(earlier) = NewRecord::imported(&mapped)
-            && let (true, _) = self.ledger.find(&earlier, file)
-        {
-            return Some(earlier);
+        if let Ok(columns) = &row.columns {
+            let as_typed = row.as_typed.as_ref();
+            let forms = [
+                input.mapper.map_without_log_time(columns, as_typed),
+                input
+                    .mapper
+                    .map_without_former_aliases(columns.clone(), as_typed),
+            ];
+            for mapped in forms.iter().flatten() {
+                if let Ok(earlier) = NewRecord::imported(mapped)
+                    && let (true, _) = self.ledger.find(&earlier, file)
+                {
+                    return Some(earlier);
+                }
+            }
         }
 
         if let Some(respelled) = self.find_respelled(record, source, file) {

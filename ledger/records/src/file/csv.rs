@@ -47,7 +47,7 @@ pub(super) fn read(
     while reader.read_record(&mut record).map_err(into_io)? {
         let check = reader.get_mut();
         let line = check.next_row_line(header_index + 1);
-        if let Some(row) = table.row(line, cells(&record), check.is_cut)
+        if let Some(row) = table.row(line, cells(&record), false)
             && sink(row, layout).is_break()
         {
             break;
@@ -91,8 +91,6 @@ struct QuoteCheck<R> {
     /// numbers are wrong after empty lines and with CR line ends.
     row_lines: std::collections::VecDeque<u64>,
     skipped_header_rows: usize,
-    /// The text has ended, without a line break.
-    is_cut: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -115,7 +113,6 @@ impl<R> QuoteCheck<R> {
             row_len: 0,
             row_lines: std::collections::VecDeque::new(),
             skipped_header_rows: 0,
-            is_cut: false,
         }
     }
 
@@ -186,7 +183,6 @@ impl<R: Read> Read for QuoteCheck<R> {
             return Err(self.unclosed_quote_error());
         }
 
-        self.is_cut = len == 0 && self.row_len > 0;
         for byte in buffer.iter().take(len) {
             self.push(*byte)?;
         }

@@ -13,6 +13,7 @@ use serde_json::Value;
 use crate::json::Exact;
 use crate::mapping::{Columns, MappedRow, Mapper, resolve, resolve_exact};
 
+mod annotations;
 mod columns;
 mod csv;
 mod decode;

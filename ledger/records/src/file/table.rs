@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::Row;
+use super::annotations::{is_totals, is_units};
 use crate::mapping::{Columns, Mapper};
 
 /// Title rows can stand above the header. It is looked for in this many rows.
@@ -67,16 +68,26 @@ pub(super) fn clean(cell: &str) -> String {
 /// The current header.
 pub(super) struct Table {
     header: Vec<String>,
+    /// Whether the next row is the first below the header.
+    is_first: bool,
 }
 
 impl Table {
     pub(super) fn new(header: Vec<String>) -> Self {
-        Self { header }
+        Self {
+            header,
+            is_first: true,
+        }
     }
 
-    /// Returns `None` for an empty row or a repeated header. `is_cut` says that the text ended
-    /// without a line break.
-    pub(super) fn row(&mut self, line: u64, cells: Vec<String>, is_cut: bool) -> Option<Row> {
+    /// Returns `None` for an empty row or a repeated header. `has_positions` says that the format
+    /// gives each cell its column, so that a short row lacks only its end.
+    pub(super) fn row(
+        &mut self,
+        line: u64,
+        cells: Vec<String>,
+        has_positions: bool,
+    ) -> Option<Row> {
         if cells.iter().all(String::is_empty) {
             return None;
         }
@@ -86,12 +97,20 @@ impl Table {
                 .iter()
                 .map(|cell| cell.trim_matches('"').to_owned())
                 .collect();
+            self.is_first = true;
             return None;
         }
 
+        let columns = if std::mem::take(&mut self.is_first) && is_units(&cells) {
+            Err("it is a row of units, not a decision".to_owned())
+        } else if is_totals(&cells) {
+            Err("it is a row of totals, not a decision".to_owned())
+        } else {
+            self.name_cells(cells, has_positions)
+        };
         Some(Row {
             line,
-            columns: self.name_cells(cells, is_cut),
+            columns,
             json: None,
             as_typed: None,
             item_json: None,
@@ -114,13 +133,14 @@ impl Table {
         2 * names > sample.len().min(self.header.len())
     }
 
-    fn name_cells(&self, cells: Vec<String>, is_cut: bool) -> Result<Columns, String> {
+    fn name_cells(&self, cells: Vec<String>, has_positions: bool) -> Result<Columns, String> {
         let len = cells.len();
         let expected = self.header.len();
         let has_extra = cells.iter().skip(expected).any(|cell| !cell.is_empty());
 
-        // Spreadsheets omit empty cells at the end of a row, so other short rows are valid.
-        let is_truncated = len < expected && (is_cut || (len == 1 && expected > 2));
+        // Any cell may be the missing one, and the later values would then land in the wrong fields.
+        let is_short = self.header.iter().skip(len).any(|name| !name.is_empty());
+        let is_truncated = is_short && (!has_positions || (len == 1 && expected > 2));
         if has_extra || is_truncated {
             return Err(format!(
                 "the row has {len} cells, but the header has {expected}"

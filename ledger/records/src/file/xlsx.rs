@@ -71,7 +71,7 @@ pub(super) fn read(file: &File, mapper: &Mapper, sink: &mut Sink<'_>) -> io::Res
             return ControlFlow::Continue(());
         }
         // Unlike a text file, a worksheet cannot end in the middle of a row.
-        match table.row(line, cells, false) {
+        match table.row(line, cells, true) {
             Some(row) => sink(row, Layout::default()),
             None => ControlFlow::Continue(()),
         }

@@ -22,6 +22,7 @@ mod ambiguous;
 mod build;
 mod former;
 mod frame;
+mod log_time;
 mod survey;
 
 pub use frame::{FrameMapper, FrameRow};
@@ -150,7 +151,10 @@ impl Mapper {
         let vocabulary = self.vocabulary;
         let recognised = columns
             .iter()
-            .filter_map(|(name, value)| Some((vocabulary.lookup(name)?.field, name, value)));
+            .filter_map(|(name, value)| match vocabulary.lookup(name) {
+                Some(found) => Some((found.field, name, value)),
+                None => log_time::is_log_time(name).then_some(("occurred", name, value)),
+            });
         let mapped: Vec<_> = self.explicit_assignments(columns).collect();
         if vocabulary == Vocabulary::Import {
             self.survey_row(columns, &mapped);
@@ -264,7 +268,32 @@ impl Mapper {
         row.records.into_iter().next()
     }
 
+    /// Returns the row's own record as release 0.3.0 read it, if that differs from today's.
+    #[doc(hidden)]
+    pub fn map_without_log_time(
+        &self,
+        columns: &Columns,
+        as_typed: Option<&Columns>,
+    ) -> Option<MappedRecord> {
+        self.log_time_column()?;
+        let row = self
+            .map_with_former_aliases(columns.clone(), as_typed, None)
+            .ok()?;
+        row.records.into_iter().next()
+    }
+
     fn map_row(
+        &self,
+        columns: Columns,
+        as_typed: Option<&Columns>,
+        number: Option<u64>,
+    ) -> Result<MappedRow, String> {
+        let mut row = self.map_with_former_aliases(columns, as_typed, number)?;
+        self.fill_log_time(&mut row);
+        Ok(row)
+    }
+
+    fn map_with_former_aliases(
         &self,
         columns: Columns,
         as_typed: Option<&Columns>,

@@ -18,6 +18,7 @@ use crate::mapping::vocabulary::{Vocabulary, is_time_of_decision};
 use crate::number;
 use crate::personal::is_personal_text;
 use crate::privacy::{Fields, PrivacyPolicy, Storage, unique_name};
+use crate::subject::is_totals_label;
 use crate::warnings::{NO_ZONE, about_erasable};
 
 /// Kinds of which a row can have a second record, through fields such as `outcome.truth`.
@@ -192,7 +193,7 @@ fn empty_record(
 fn decision_subject(assignment: &Assignment, prefix: Option<&str>) -> Result<Subject, String> {
     let id =
         identifier(&assignment.value).map_err(|error| invalid_value_message(assignment, &error))?;
-    if ["total", "totals", "sum", "summe", "gesamt"].contains(&id.to_lowercase().as_str()) {
+    if is_totals_label(&id) {
         return Err(invalid_value_message(
             assignment,
             "is a row of totals, not a decision",
@@ -350,7 +351,7 @@ fn prose_note(kind: &str, field: &str, value: &Value) -> Option<String> {
     (storage == Storage::Erasable).then(|| about_erasable(field, field_type))
 }
 
-fn assumption_note(mapper: &Mapper, field: &str, column: &str) -> Option<String> {
+pub(super) fn assumption_note(mapper: &Mapper, field: &str, column: &str) -> Option<String> {
     let has_unit_in_name = fields::fold_name(column).ends_with("ms");
     let column = escaped(column);
     match field {

@@ -5,7 +5,7 @@
 
 use candor_ledger::escape::escaped;
 
-use super::ambiguous::{COMMON_WORDS, erasable_note, permanent_note};
+use super::ambiguous::{COMMON_WORDS, erasable_note, map_option, permanent_note};
 use super::build::replace_value;
 use super::{Assignment, Mapper};
 use crate::fields::{self, fold_name};
@@ -115,6 +115,9 @@ impl Mapper {
             let outdated = erasable_note(&field, &column);
             notes.retain(|note| *note != outdated);
             notes.push(permanent_note(&field, &column));
+            if fold_name(&column) == "probability" {
+                notes.push(format!("a confidence says how likely the prediction is right; if `{}` is that of one class, pass `{}`", escaped(&column), map_option("score", &column)));
+            }
         }
 
         // The column takes the place of a default value.

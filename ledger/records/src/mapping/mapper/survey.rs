@@ -7,6 +7,7 @@ use candor_ledger::escape::escaped;
 use serde_json::{Map, Value};
 
 use super::ambiguous::{known_kind, map_option};
+use super::log_time::is_log_time;
 use super::{Assignment, Mapper, OBSERVED_COLUMNS_MAX};
 use crate::fields::{self, fold_name, snake_case};
 use crate::mapping::Columns;
@@ -67,6 +68,7 @@ pub(super) struct Survey {
     /// Some row states a kind that has no schema.
     has_own_kind: bool,
     is_time_ambiguous: OnceLock<bool>,
+    log_time: OnceLock<Option<String>>,
 }
 
 struct Column {
@@ -104,6 +106,7 @@ impl Mapper {
         }
 
         let survey = &mut self.survey;
+        survey.log_time.take();
         survey
             .mapped
             .extend(mapped.iter().map(|assignment| assignment.field.clone()));
@@ -142,10 +145,14 @@ impl Mapper {
             return Vec::new();
         }
 
+        let time = match self.log_time_column() {
+            Some(_) => None,
+            None => row.time_ambiguity(),
+        };
         let all = [
             row.id_ambiguity(),
             row.model_ambiguity(),
-            row.time_ambiguity(),
+            time,
             row.prediction_ambiguity(),
             row.person_ambiguity(),
         ];
@@ -172,6 +179,12 @@ impl Mapper {
         notes
     }
 
+    /// Returns the one column of times with a name that is usual in logs, if nothing else gives a time.
+    pub(super) fn log_time_column(&self) -> Option<&str> {
+        let find = || self.sample_row()?.log_time_column().map(str::to_owned);
+        self.survey.log_time.get_or_init(find).as_deref()
+    }
+
     /// Returns the note about a row without a time, unless the user has said so, or is asked.
     pub(super) fn note_on_missing_time(&self) -> Option<String> {
         let is_ambiguous = || {
@@ -179,6 +192,7 @@ impl Mapper {
                 .is_some_and(|row| row.time_ambiguity().is_some())
         };
         let is_known = self.is_declared_absent("occurred")
+            || self.log_time_column().is_some()
             || *self.survey.is_time_ambiguous.get_or_init(is_ambiguous);
         let note = "rows without a time are dated by their import; `--map occurred=COLUMN` or \
                     `--set occurred=DATE` states when they occurred";
@@ -269,7 +283,12 @@ impl SampleRow<'_> {
 
     /// Says what is unclear, what the import does about it, and how to choose.
     fn unsettled_notes(&self) -> Vec<String> {
-        let notes = self.open_fields().into_iter().map(|(_, question, choice)| {
+        let mut open = self.open_fields();
+        if self.mapper.log_time_column().is_some() {
+            open.retain(|(field, ..)| *field != "occurred");
+        }
+
+        let notes = open.into_iter().map(|(_, question, choice)| {
             let options = question.options.join("` or `");
             format!(
                 "{}, so {choice}; to choose, pass `{options}`",
@@ -340,6 +359,77 @@ impl SampleRow<'_> {
         let mut options = vec!["--set model=NAME".to_owned()];
         options.extend(map_options("model", &columns));
         Some(Ambiguity::new("no column names the model", options))
+    }
+
+    fn log_time_column(&self) -> Option<&str> {
+        let mapper = self.mapper;
+        if !self.lacks("occurred") || !self.is_left_to_column_names("occurred") {
+            return None;
+        }
+        // Under generated IDs, rows that 0.3.0 took without asking would not be recognised again.
+        if mapper.generates_ids() && self.time_ambiguity().is_none() {
+            return None;
+        }
+
+        let has_date = |value: &Value| {
+            is_time("ts", value, &mapper.clock) && !value.as_str().is_some_and(is_time_of_day)
+        };
+        match self
+            .unassigned_columns(|name, value| is_log_time(name) && has_date(value))
+            .as_slice()
+        {
+            [column] => Some(column),
+            _ => None,
+        }
+    }
+
+    /// Names the columns of times beside the one that was taken for its name.
+    fn note_on_other_times(&self) -> Option<String> {
+        let taken = self.mapper.log_time_column()?;
+        let others = self.unassigned_columns(|name, _| {
+            let column = self.mapper.survey.columns.get(name);
+            name != taken
+                && column.is_some_and(|column| column.has_only_times)
+                && !is_personal_name(name)
+        });
+        if others.is_empty() {
+            return None;
+        }
+
+        let options = map_options("occurred", &others).join("` or `");
+        Some(format!(
+            "other columns have times too; if one is that of the event, pass `{options}`"
+        ))
+    }
+
+    fn note_on_model_calls(&self) -> Option<String> {
+        let mapper = self.mapper;
+        let has = |words: &[&str]| {
+            mapper
+                .survey
+                .columns
+                .keys()
+                .any(|name| has_word(name, words))
+        };
+        let is_usage = mapper
+            .survey
+            .columns
+            .get("usage")
+            .is_some_and(|column| column.sample.is_object());
+        let is_call = is_usage
+            || has(&["tokens"])
+            || (has(&["messages", "prompt"]) && has(&["completion", "output", "response"]));
+        if !is_call
+            || mapper.mapping.kind.is_some()
+            || self.has("kind")
+            || self.has("prediction")
+            || !self.has_kind("decision")
+        {
+            return None;
+        }
+
+        Some("the rows look like model calls, but become decisions; `--kind inference` counts them as calls, \
+             and `--map tokens=COLUMN` and `--map status=COLUMN` name their usage and failures".to_owned())
     }
 
     fn time_ambiguity(&self) -> Option<Ambiguity> {
@@ -445,6 +535,8 @@ impl SampleRow<'_> {
         if self.proceeds_unsettled() {
             notes.extend(self.unsettled_notes());
         }
+        notes.extend(self.note_on_other_times());
+        notes.extend(self.note_on_model_calls());
         if self.mapper.survey.has_values_as_names() {
             notes.push(
                 "the first row was taken as the header, but looks like data: if the file has no \
