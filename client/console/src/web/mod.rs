@@ -213,6 +213,7 @@ fn start_background(console: &Arc<Console>, bucket: Option<Uploader>) -> JoinSet
     let mut background = JoinSet::new();
     background.spawn(tasks::follow_schedule(Arc::clone(console)));
     background.spawn(Arc::clone(console).follow());
+    background.spawn(people::invitation::discard_expired(console.folder.clone()));
     if let Some(bucket) = bucket {
         background.spawn(Arc::clone(console).upload(bucket));
     }

@@ -4,6 +4,7 @@
 //! So a link outlasts a restart, and of two requests only the one that deletes the file gets it.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use askama::Template;
@@ -27,6 +28,7 @@ pub(super) const PATH: &str = "/invitation";
 pub(super) const LIFETIME_DAYS: u64 = 7;
 
 const DIRECTORY: &str = "invitations";
+const DISCARD_INTERVAL: Duration = Duration::from_mins(10);
 
 #[derive(Deserialize, Serialize)]
 pub(super) struct Invitation {
@@ -68,8 +70,32 @@ impl Invitation {
     }
 
     fn read(path: &Path) -> Option<Self> {
-        let invitation: Self = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
-        (now().0 < invitation.expires).then_some(invitation)
+        Self::load(path).filter(|invitation| !invitation.has_expired())
+    }
+
+    fn load(path: &Path) -> Option<Self> {
+        serde_json::from_slice(&std::fs::read(path).ok()?).ok()
+    }
+
+    fn has_expired(&self) -> bool {
+        now().0 >= self.expires
+    }
+}
+
+/// Deletes each invitation that has expired, and with it the only copy of its token.
+pub(in crate::web) async fn discard_expired(folder: PathBuf) {
+    loop {
+        let files = std::fs::read_dir(folder.join(DIRECTORY))
+            .into_iter()
+            .flatten();
+        for path in files.flatten().map(|file| file.path()) {
+            if Invitation::load(&path).is_some_and(|invitation| invitation.has_expired())
+                && let Err(error) = std::fs::remove_file(&path)
+            {
+                tracing::warn!("cannot delete `{}`: {error}", path.display());
+            }
+        }
+        tokio::time::sleep(DISCARD_INTERVAL).await;
     }
 }
 

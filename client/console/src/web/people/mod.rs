@@ -9,7 +9,7 @@ use axum::routing::{get, post};
 use candor_ledger::rules::roles::Role;
 
 mod changes;
-mod invitation;
+pub(super) mod invitation;
 mod members;
 
 use super::error::{PageResult, render};
