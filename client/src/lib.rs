@@ -149,6 +149,9 @@ pub use record::packed::{
     reader::{ContentReader, StoredContent},
 };
 pub use record::person::Gap;
+#[doc(hidden)]
+pub use record::repeats::Precedent;
+pub use record::retraction::preview::{RetractionPreview, RetractionTarget};
 pub use record::search::{NextPage, SEARCHED_KINDS, SearchPage};
 #[doc(hidden)]
 pub use record::stored_form::StoredForm;

@@ -221,7 +221,7 @@ fn render_text(
     }
 
     if is_yes_withheld {
-        let caveat = "an actor retracted its own decisions, which were not shown to be governed";
+        let caveat = "decisions were retracted that were not shown to be governed";
         page.line("caveat", caveat);
     }
     if is_partial {

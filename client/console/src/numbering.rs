@@ -213,7 +213,8 @@ fn stored_runs(segment: &Segment) -> anyhow::Result<RunsBySource> {
 
 /// Returns the runs of the entries whose sequence number and time `accept` selects.
 fn read_runs(segment: &Segment, accept: impl Fn(u64, u64) -> bool) -> anyhow::Result<RunsBySource> {
-    let rows = segment.read(&["actor", "error_type", "source", "source_seq", "time"])?;
+    let rows =
+        segment.read_with_retracted(&["actor", "error_type", "source", "source_seq", "time"])?;
     let actors = rows.texts("actor");
     let errors = rows.texts("error_type");
     let names = rows.texts("source");

@@ -20,9 +20,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from unittest import mock
 
-from support import CANDOR, CONSOLE, free_port, wait_for
-
 import candor
+from support import CANDOR, CONSOLE, free_port, wait_for
 
 SEEDS = os.environ.get("AGEING_SEEDS", "1").split()
 BUCKET_SEEDS = os.environ.get("AGEING_BUCKET_SEEDS", "").split()
@@ -129,7 +128,14 @@ class Life:
                 name = f"case-{self.random.getrandbits(64):016x}"
                 fields = {"model": "credit-risk", "category": category}
                 added = client.add(name, fields, contents={"prompt": f"about {name}"})
-                self.cases.append(Case(name, added.seq, category, added.entry["body"]["content"]["prompt"]["digest"]))
+                self.cases.append(
+                    Case(
+                        name,
+                        added.seq,
+                        category,
+                        added.entry["body"]["content"]["prompt"]["digest"],
+                    )
+                )
 
     def erase(self):
         case = self.pick()
@@ -151,7 +157,9 @@ class Life:
 
     def rotate(self):
         self.run("keys tenant rotate --config ledger")
-        self.run("keys rotate --current ledger/log.key --next next.key --config ledger/operator.toml")
+        self.run(
+            "keys rotate --current ledger/log.key --next next.key --config ledger/operator.toml"
+        )
         shutil.move(self.folder / "next.key", self.ledger / "log.key")
         # The last step of a rotation: a backup with the new file.
         self.record()
@@ -250,7 +258,7 @@ class Life:
 
 
 def stored_values(files):
-    """Returns the digests of the contents in a backup, each of which follows its tenant and length."""
+    """Returns the digests of the contents in a backup, each after its tenant and length."""
     digests = set()
     for value in files.split(b"\x07default")[1:]:
         start = 1 if value[0] < 0x80 else 2

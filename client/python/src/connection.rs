@@ -7,12 +7,13 @@ use std::time::Duration;
 use candor_client::{
     AnchorOptions, CandidateReview, ChangeOptions, Client, ClientBuilder, Config, Environment,
     ErasureTarget, Error, FieldsWithParameters, GetOptions, LedgerDirectory, LocalLedger, Lookup,
-    NewRecord, Search, TlsFiles, WaitFor,
+    NewRecord, RetractionTarget, Search, TlsFiles, WaitFor,
 };
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
 use candor_records::schema::{RecordFields, RecordKind, field};
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
@@ -332,16 +333,24 @@ impl Connection {
                         actor,
                         kind,
                     };
-                    let client = client.with_lost_keys(&lost_keys);
+                    let client = client.clone().with_lost_keys(&lost_keys);
                     Some(
                         match records::parse_period(since.as_deref(), until.as_deref())? {
                             Some(period) => client.find_in_period(&search, period).await?,
+                            None if search == Search::default() => {
+                                client
+                                    .find_in_period(&search, Micros(0)..=Micros(u64::MAX))
+                                    .await?
+                            }
                             None => client.find_records(&search).await?,
                         },
                     )
                 }
             };
-            Ok(results.map(SearchPage::from))
+            match results {
+                Some(page) => SearchPage::marked(&client, page).await.map(Some),
+                None => Ok(None),
+            }
         })
     }
 
@@ -434,20 +443,67 @@ impl Connection {
         })
     }
 
-    /// Returns the sequence numbers of the entries that were retracted.
-    fn retracted<'py>(
+    /// Returns the records of a run, of entries or else of cases. It retracts them if `approval` has
+    /// the reason and the approver.
+    fn retract<'py>(
         &self,
         py: Python<'py>,
-        entries: Vec<Bound<'py, Recorded>>,
+        ids: Vec<String>,
+        run: Option<String>,
+        entries: Vec<u64>,
+        approval: Option<(String, String)>,
     ) -> PyResult<Bound<'py, PyAny>> {
-        let entries: Vec<_> = entries
-            .iter()
-            .map(|recorded| recorded.get().to_sdk().entry)
-            .collect();
+        let target = match run {
+            Some(run) => RetractionTarget::Run(run),
+            None if entries.is_empty() => RetractionTarget::Cases(ids),
+            None => RetractionTarget::Entries(entries.into_iter().map(Seq).collect()),
+        };
         self.run(py, async move |client: Client| {
-            let entries: Vec<_> = entries.iter().collect();
-            let retracted = client.retracted_among(&entries).await?;
-            Ok(retracted.into_iter().map(|seq| seq.0).collect::<Vec<_>>())
+            let preview = client.preview_retraction(&target).await?;
+            if let Some((reason, approver)) = &approval {
+                client
+                    .retract_records(
+                        &preview.entries(),
+                        reason,
+                        approver,
+                        ChangeOptions::default(),
+                    )
+                    .await?;
+            }
+            let records = preview
+                .records
+                .into_iter()
+                .map(|recorded| Recorded::new(recorded, approval.is_some()));
+            Ok(records.collect::<Vec<_>>())
+        })
+    }
+
+    /// See [`Client::find_precedents`].
+    fn precedents<'py>(
+        &self,
+        py: Python<'py>,
+        drafts: Vec<Draft>,
+        are_known: bool,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        self.run(py, async move |client: Client| {
+            let mut records = Vec::new();
+            for draft in drafts {
+                records.push(draft.parsed?.record);
+            }
+
+            let found = client
+                .find_precedents(&records, are_known)
+                .await?
+                .into_iter()
+                .flatten();
+            let raw = found.map(|found| {
+                (
+                    found.latest.map(Recorded::from),
+                    found.is_repeat,
+                    found.has_other_person,
+                )
+            });
+            Ok(raw.collect::<Vec<_>>())
         })
     }
 
@@ -469,11 +525,7 @@ impl Connection {
     /// Waits until searches see every record that is committed.
     fn read_barrier<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
-            match client.local_ledger() {
-                // Its one node seals all that it has, and looking must not append an entry.
-                Some(_) => client.checkpoint(None).await.map(drop),
-                None => client.read_barrier().await,
-            }
+            client.await_committed().await
         })
     }
 

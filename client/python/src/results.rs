@@ -1,9 +1,12 @@
 //! The Python classes for verified results.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use candor_client as sdk;
 use candor_ledger::canonical::{self, Object};
 use candor_ledger::entry::{Body, RecordAdd, Subject};
+use candor_ledger::ids::Seq;
 use candor_records::{json, names};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -15,6 +18,9 @@ use crate::errors::to_exception;
 #[pyclass(frozen, module = "candor")]
 pub(crate) struct Recorded {
     recorded: sdk::Recorded,
+    /// True if the record was retracted when it was found. It then counts in no figure.
+    #[pyo3(get)]
+    retracted: bool,
 }
 
 #[pymethods]
@@ -93,11 +99,23 @@ impl Recorded {
             .kind()
             .map(|kind| format!(", kind={kind:?}"))
             .unwrap_or_default();
-        format!("Recorded(subject={subject:?}{kind}, seq={seq}, sealed={sealed})")
+        let mark = if self.retracted {
+            ", retracted=True"
+        } else {
+            ""
+        };
+        format!("Recorded(subject={subject:?}{kind}, seq={seq}, sealed={sealed}{mark})")
     }
 }
 
 impl Recorded {
+    pub(crate) fn new(recorded: sdk::Recorded, retracted: bool) -> Self {
+        Self {
+            recorded,
+            retracted,
+        }
+    }
+
     pub(crate) fn to_sdk(&self) -> sdk::Recorded {
         self.recorded.clone()
     }
@@ -159,6 +177,7 @@ impl AuditTrail {
 #[pyclass(frozen, module = "candor")]
 pub(crate) struct SearchPage {
     page: sdk::SearchPage,
+    retracted: BTreeSet<Seq>,
 }
 
 #[pymethods]
@@ -166,8 +185,10 @@ impl SearchPage {
     /// The entries on this page.
     #[getter]
     fn entries(&self) -> Vec<Recorded> {
-        let entries = self.page.entries.iter().cloned();
-        entries.map(Recorded::from).collect()
+        let mark = |recorded: &sdk::Recorded| {
+            Recorded::new(recorded.clone(), self.retracted.contains(&recorded.seq()))
+        };
+        self.page.entries.iter().map(mark).collect()
     }
 
     /// The ledger size up to which the node claims that the search is complete.
@@ -183,6 +204,19 @@ impl SearchPage {
 }
 
 impl SearchPage {
+    pub(crate) async fn marked(
+        client: &sdk::Client,
+        page: sdk::SearchPage,
+    ) -> Result<Self, sdk::Error> {
+        let entries: Vec<_> = page
+            .entries
+            .iter()
+            .map(|recorded| &recorded.entry)
+            .collect();
+        let retracted = client.retracted_among(&entries).await?;
+        Ok(Self { page, retracted })
+    }
+
     pub(crate) fn next(&self) -> Option<sdk::NextPage> {
         self.page.next.clone()
     }
@@ -190,19 +224,13 @@ impl SearchPage {
 
 impl From<sdk::Recorded> for Recorded {
     fn from(recorded: sdk::Recorded) -> Self {
-        Self { recorded }
+        Self::new(recorded, false)
     }
 }
 
 impl From<sdk::AuditTrail> for AuditTrail {
     fn from(trail: sdk::AuditTrail) -> Self {
         Self { trail }
-    }
-}
-
-impl From<sdk::SearchPage> for SearchPage {
-    fn from(page: sdk::SearchPage) -> Self {
-        Self { page }
     }
 }
 

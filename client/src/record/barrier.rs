@@ -76,6 +76,16 @@ fn set_barrier(barrier: Barrier) {
 }
 
 impl Client {
+    /// Like [`Client::read_barrier`], but it appends nothing to a local ledger, whose one node seals all
+    /// that it has.
+    #[doc(hidden)]
+    pub async fn await_committed(&self) -> Result<(), Error> {
+        if self.local_ledger().is_some() {
+            return self.checkpoint(None).await.map(drop);
+        }
+        Box::pin(self.read_barrier()).await
+    }
+
     /// Makes everything recorded before this call visible to this client's later searches, which
     /// then skip lagging nodes. Appends a lookup and waits until it is sealed, which needs the right
     /// `read` or `audit`.

@@ -10,15 +10,18 @@ use candor_ledger::canonical::Value;
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 
-use crate::copies;
 use crate::label::Label;
 use crate::retraction::Retraction;
 use crate::review::{self, Review};
 use crate::schema::{RecordKind, field};
 use crate::view::Record;
+use crate::{copies, repeats};
 
 /// The number of changes that [`Case::ending`] names, so that it stays one sentence.
 const CHANGES_NAMED_MAX: usize = 3;
+
+/// Follows a label that a wrapper recorded, although its caller had asked only for a score.
+pub(crate) const UNRETURNED: &str = " (the model's own label; its caller got only a score)";
 
 /// The entries about one decision id. Retracted records count for nothing in its results.
 #[derive(Clone, Debug, Default)]
@@ -69,6 +72,12 @@ impl<'e> Case<'e> {
     /// each with the record that counts in its place, unless that is in another case.
     pub fn copies(&self) -> BTreeMap<Seq, Option<Seq>> {
         copies::find(&self.records().collect::<Vec<_>>())
+    }
+
+    /// Returns the decisions that only repeat an earlier one, each with the one that counts.
+    #[doc(hidden)]
+    pub fn repeats(&self) -> BTreeMap<Seq, Seq> {
+        repeats::find(self.records())
     }
 
     /// Returns the records of one kind without the [copies](Self::copies), so each call once.
@@ -237,6 +246,9 @@ impl<'e> Case<'e> {
 
 fn describe_decision(decision: Record<'_>) -> String {
     match decision.get(field::PREDICTION) {
+        Some(prediction) if decision.get(field::CANDOR_UNRETURNED) == Some(true) => {
+            format!("{prediction}{UNRETURNED}")
+        }
         Some(prediction) => prediction.to_string(),
         None => "no recorded result".to_owned(),
     }

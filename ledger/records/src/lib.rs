@@ -45,6 +45,8 @@ pub mod phrase;
 pub mod privacy;
 #[cfg(all(test, feature = "check"))]
 mod reference;
+#[doc(hidden)]
+pub mod repeats;
 pub mod retraction;
 pub mod review;
 pub mod schema;

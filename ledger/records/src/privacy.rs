@@ -164,7 +164,16 @@ impl PrivacyPolicy {
             fields.permanent.extend(promoted);
         }
 
+        // A wrapped model's score is stored like that of the decision which will take it over.
+        let is_scoring =
+            kind == "inference" && fields.permanent.contains_key(field::CANDOR_RUN.name());
+
         for (name, value) in mem::take(&mut fields.permanent) {
+            let kind = if is_scoring && ["risk", "score"].contains(&name.as_str()) {
+                "decision"
+            } else {
+                kind
+            };
             let is_name = names::is_encoded(kind, &name);
             match (self.storage(kind, &name, &value), value) {
                 (Storage::Erasable, value) => insert_unique(&mut fields.erasable, &name, value),
@@ -198,8 +207,7 @@ impl PrivacyPolicy {
         let is_permanent = match (name, field_type) {
             _ if storage == Storage::Pseudonym => true,
             _ if turn::is_link_field(kind, name, value) => true,
-            _ if name == field::CANDOR_SCHEMA.name() && value.is_boolean() => true,
-            _ if name == field::CANDOR_SEEN.name() && value.is_u64() => true,
+            _ if is_bookkeeping(name, value) => true,
             _ if Marks::is_field(name, value, |id| is_identifier(id) && !is_personal_text(id)) => {
                 true
             }
@@ -262,6 +270,26 @@ pub fn storage_in_entry(name: &str) -> Storage {
         "original" | "shown" | "tool_hash" | "tools_hash" => Storage::KeyedDigest,
         _ if CONTENT_DIGESTS.contains(&name) => Storage::KeyedDigest,
         _ => Storage::Permanent,
+    }
+}
+
+/// Whether a field is one that Candor's own programs set, and has its type.
+fn is_bookkeeping(name: &str, value: &Value) -> bool {
+    let flags = [
+        field::CANDOR_LIVE,
+        field::CANDOR_SCHEMA,
+        field::CANDOR_UNRETURNED,
+    ];
+    let texts = [field::CANDOR_RULE, field::CANDOR_RUN];
+    match value {
+        Value::Bool(_) => flags.iter().any(|flag| flag.name() == name),
+        Value::String(text) => {
+            texts.iter().any(|field| field.name() == name)
+                && text.len() <= TEXT_LEN_MAX
+                && is_single_line(text)
+                && !is_personal_text(text)
+        }
+        _ => name == field::CANDOR_SEEN.name() && value.is_u64(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Retractions take records that were imported by mistake out of figures and verdicts.
+//! Retractions take records that were added by mistake out of figures and verdicts.
 //!
 //! A retraction is a record about the same decision, so every proof of a case includes it. Its list
 //! of entries is only its writer's statement: readers decide with [`Retraction::covers`].
@@ -28,6 +28,17 @@ const BINDING_KINDS: [RecordKind; 8] = [
     RecordKind::ImportRetraction,
     RecordKind::Model,
     RecordKind::Removal,
+];
+
+/// The same, of the kinds that only Candor's own programs write.
+const OWN_KINDS: [RecordKind; 7] = [
+    RecordKind::ConsoleTask,
+    RecordKind::ContentSearch,
+    RecordKind::PersonLink,
+    RecordKind::SemanticBlock,
+    RecordKind::SemanticCheck,
+    RecordKind::SemanticPrompt,
+    RecordKind::Unfit,
 ];
 
 /// A record that retracts others.
@@ -67,10 +78,16 @@ impl<'e> Retraction<'e> {
         }
     }
 
+    /// Returns whether it also covers records that no import added. One from before that was possible
+    /// must not gain that effect, so it takes a field.
+    pub(crate) fn is_live(self) -> bool {
+        self.0.get(field::CANDOR_LIVE) == Some(true)
+    }
+
     fn can_cover(self, entry: &Entry) -> bool {
         let retraction = self.0.entry;
         (&retraction.tenant, &retraction.subject) == (&entry.tenant, &entry.subject)
-            && is_retractable(entry)
+            && (is_retractable(entry) || (self.is_live() && !is_binding(entry)))
     }
 }
 
@@ -89,16 +106,23 @@ pub(crate) fn is_undated_import(record: Record<'_>) -> bool {
     is_imported(record) && record.get(field::OCCURRED).is_none()
 }
 
-/// Returns whether an entry is an imported record about a decision. Nothing else can be retracted:
-/// no record of a gateway or an SDK, no legal hold, and no event of a model.
+/// Returns whether an entry is an imported record that can be retracted. See also [`is_binding`].
 pub fn is_retractable(entry: &Entry) -> bool {
-    Record::of(entry).is_some_and(|record| {
-        let kind = record.body.kind.as_str();
-        matches!(entry.subject, Subject::Decision(_))
-            && is_imported(record)
-            && !BINDING_KINDS.iter().any(|binding| record.is_a(*binding))
-            && !kind.starts_with("candor.")
-    })
+    Record::of(entry).is_some_and(is_imported) && !is_binding(entry)
+}
+
+/// Returns whether no retraction covers an entry, such as a legal hold or an event of a model. Those
+/// are undone by a record of their own kind.
+pub fn is_binding(entry: &Entry) -> bool {
+    let Some(record) = Record::of(entry) else {
+        return true;
+    };
+
+    let is_among = |kinds: &[RecordKind]| kinds.iter().any(|kind| record.is_a(*kind));
+    !matches!(entry.subject, Subject::Decision(_))
+        || record.body.kind.starts_with("candor.")
+        || is_among(&BINDING_KINDS)
+        || (is_among(&OWN_KINDS) && !is_imported(record))
 }
 
 /// Returns the retracted records among these entries, each with its first retraction.

@@ -13,6 +13,7 @@ use candor_ledger::verify::{Fault, Finding, quoted};
 use candor_records::case::Case as FoldedCase;
 use candor_records::findings::Step;
 use candor_records::mandate::{self, Approvals, Judgement, Rating, ReviewState};
+use candor_records::retraction::is_imported;
 use candor_records::review::Review;
 use candor_records::schema::{ModelEvent, RecordKind, field};
 use candor_records::view::{Record, Revision, value_text};
@@ -60,7 +61,7 @@ pub(crate) struct Case<'b> {
     /// `None` if the case has nothing to judge, or an approval is withheld.
     pub(crate) judgement: Option<Judgement>,
     pub(crate) has_withheld_approval: bool,
-    /// The records that were retracted as a wrong import.
+    /// The records that were retracted.
     pub(crate) retracted: BTreeSet<Seq>,
     /// Whether only retracted records put the case in scope. It then counts in no figure.
     pub(crate) is_retracted: bool,
@@ -227,6 +228,10 @@ impl<'b> Selection<'b> {
         DETAILED_MAX
     }
 
+    pub(crate) fn retracts_only_imports(&self) -> bool {
+        self.cases.iter().all(Case::retracts_only_imports)
+    }
+
     /// Describes what was retracted, if anything was.
     pub(crate) fn retractions(&self) -> Option<String> {
         let cases = || self.cases.iter().filter(|case| !case.retracted.is_empty());
@@ -235,9 +240,14 @@ impl<'b> Selection<'b> {
         let cases = cases().count();
         let violating = violating.count();
 
+        let cause = if self.retracts_only_imports() {
+            "wrong imports"
+        } else {
+            "mistakes"
+        };
         (records > 0).then(|| {
             format!(
-                "records retracted as wrong imports: {records}; cases that they belong to: \
+                "records retracted as {cause}: {records}; cases that they belong to: \
                  {cases}, of which {violating} had a violation"
             )
         })
@@ -461,6 +471,12 @@ impl<'b> Case<'b> {
 
     pub(crate) fn records(&self) -> impl Iterator<Item = Record<'b>> {
         self.entries.iter().filter_map(|entry| Record::of(entry))
+    }
+
+    pub(crate) fn retracts_only_imports(&self) -> bool {
+        self.records()
+            .filter(|record| self.retracted.contains(&record.entry.seq))
+            .all(is_imported)
     }
 
     /// Returns the records that were not retracted.

@@ -308,7 +308,7 @@ fn names_as_typed(recorded: &Recorded) -> Map<String, Value> {
     typed
 }
 
-fn format_match(recorded: &Recorded, zone: &Zone) -> String {
+pub(super) fn format_match(recorded: &Recorded, zone: &Zone) -> String {
     let entry = &recorded.entry;
     let kind = match &entry.body {
         Body::RecordAdd(record) => record.kind.as_str(),

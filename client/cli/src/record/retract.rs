@@ -1,52 +1,72 @@
 //! `candor record retract`.
 
 use std::collections::BTreeMap;
+use std::io::{self, IsTerminal as _};
+use std::ops::RangeInclusive;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
-use candor_client::{ChangeOptions, Client, Search};
+use candor_client::{ChangeOptions, Client, RetractionPreview, RetractionTarget, Search};
 use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::names;
 use candor_records::retraction::{is_imported, is_retractable};
 use candor_records::view::Record;
-use clap::Args;
+use clap::{ArgGroup, Args};
 use serde_json::json;
 
+use super::find::format_match;
 use crate::common::error::Usage;
-use crate::common::output::{Count, Lines, Output};
+use crate::common::output::{self, Count, Lines, Output};
 use crate::common::session::{self, Connection};
+use crate::common::time_zone;
 
-/// Retract a wrong import, by the entries that it printed.
+/// Retract records that were added by mistake: cases, a run of a wrapped model, or an import.
 ///
-/// Its records stay in the ledger, marked as retracted, and leave all figures and verdicts. Reports
-/// count them, and say if any was a violation. The file can then be imported again. Contents are not
-/// erased. Model events, legal holds and records that were not imported cannot be retracted.
+/// They stay in the ledger, marked as retracted, and leave all figures. Reports count them, and no
+/// verdict turns green by it. The right records can then be added. Contents are not erased. Model
+/// events and legal holds cannot be retracted, and neither can a retraction.
 ///
-/// It needs the right `write`. If it is interrupted, run it again.
+/// It needs the right `write`, and the role `retract` if the tenant has roles. If it is interrupted,
+/// run it again.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
-  candor record retract 120 4119 --dry-run
+  candor record retract --id loan-17 --id loan-18 --dry-run
+  candor record retract --run 2027-01-31-9f3ab2c4d5e6f708 --reason wrong-batch --approver anna
   candor record retract 120 4119 --reason wrong-time-zone --approver anna")]
+#[command(group(ArgGroup::new("target").required(true)))]
 pub(crate) struct Arguments {
-    /// The import's first entry.
-    first: u64,
+    /// The first entry that an import printed.
+    #[arg(group = "target", requires = "last")]
+    first: Option<u64>,
     /// Its last entry.
-    last: u64,
+    last: Option<u64>,
+    /// The records of this case, with its reviews and outcomes. It can be repeated.
+    #[arg(long, alias = "decision", group = "target")]
+    id: Vec<String>,
+    /// The records of one call of a wrapped model, which `candor record show` names as `run`.
+    #[arg(long, group = "target")]
+    run: Option<String>,
+    /// The one record in this entry. It can be repeated.
+    #[arg(long, group = "target")]
+    entry: Vec<u64>,
     /// Reason, such as `wrong time zone`. It stays in the ledger permanently.
     #[arg(long, required_unless_present = "dry_run")]
     reason: Option<String>,
     /// Name of the approver. It stays in the ledger permanently.
     #[arg(long, required_unless_present = "dry_run")]
     approver: Option<String>,
-    /// Count what would be retracted, and change nothing.
+    /// Show what would be retracted, and change nothing.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
     connection: Connection,
 }
+
+/// The number of records that a preview lists.
+const LISTED_MAX: usize = 10;
 
 /// The imported records in the range.
 #[derive(Default)]
@@ -69,10 +89,60 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         }
     }
 
+    let target = match (args.first.zip(args.last), &args.run) {
+        (Some((first, last)), _) => return retract_import(args, &(Seq(first)..=Seq(last)), output),
+        (_, Some(run)) => RetractionTarget::Run(run.clone()),
+        _ if args.entry.is_empty() => RetractionTarget::Cases(args.id.clone()),
+        _ => RetractionTarget::Entries(args.entry.iter().copied().map(Seq).collect()),
+    };
+    let preview = session::block_on(args.retract_target(&target))?;
+
+    let mut kinds: BTreeMap<&str, u64> = BTreeMap::new();
+    for record in preview.entries().into_iter().filter_map(Record::of) {
+        *kinds.entry(&record.body.kind).or_default() += 1;
+    }
+    let fields = json!({
+        "dry_run": args.dry_run,
+        "retracted": kinds,
+        "already_retracted": preview.already_retracted,
+        "entries": preview.records.iter().map(|record| record.seq().0).collect::<Vec<_>>(),
+    });
+    output.print(fields, || describe(&preview, args.dry_run))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn describe(preview: &RetractionPreview, is_dry_run: bool) -> String {
+    let count = preview.records.len();
+    let outcome = if is_dry_run {
+        "would be retracted"
+    } else {
+        "retracted"
+    };
+    let mut text = Lines::default();
+    text.push(format_args!(
+        "{count} {outcome}, {} already retracted",
+        preview.already_retracted
+    ));
+
+    let zone = time_zone::local().unwrap_or_default();
+    for recorded in preview.records.iter().take(LISTED_MAX) {
+        text.push(format_args!("{}", format_match(recorded, &zone)));
+    }
+    if count > LISTED_MAX {
+        text.push(format_args!("and {} more", count - LISTED_MAX));
+    }
+    text.into_text()
+}
+
+fn retract_import(
+    args: &Arguments,
+    range: &RangeInclusive<Seq>,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
     let (actor, counts) = session::block_on(async {
         let client = args.connection.client()?;
-        let actor = args.find_importer(&client).await?;
-        let counts = args.retract(&client, &actor).await?;
+        let actor = Arguments::find_importer(&client, range).await?;
+        let counts = args.retract(&client, &actor, range).await?;
         Ok((actor, counts))
     })?;
 
@@ -93,24 +163,48 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
 }
 
 impl Arguments {
+    async fn retract_target(&self, target: &RetractionTarget) -> anyhow::Result<RetractionPreview> {
+        let client = self.connection.client()?;
+        let preview = client.preview_retraction(target).await?;
+        if !self.dry_run
+            && !preview.records.is_empty()
+            && let Some(reason) = &self.reason
+            && let Some(approver) = &self.approver
+        {
+            if io::stdin().is_terminal() && io::stderr().is_terminal() {
+                eprintln!("{}", describe(&preview, true).trim_end());
+                output::confirm("Retract these for good?")?;
+            }
+            client
+                .retract_records(
+                    &preview.entries(),
+                    reason,
+                    approver,
+                    ChangeOptions::default(),
+                )
+                .await?;
+        }
+        Ok(preview)
+    }
+
     /// Returns the actor who imported both ends of the range. That catches most mistyped numbers.
-    async fn find_importer(&self, client: &Client) -> anyhow::Result<String> {
+    async fn find_importer(client: &Client, range: &RangeInclusive<Seq>) -> anyhow::Result<String> {
         let read_actor = async |seq| {
             let entry = client
-                .entry(Seq(seq))
+                .entry(seq)
                 .await
                 .with_context(|| format!("cannot read entry {seq}"))?
                 .entry;
             if imported_kind(&entry).is_none() {
                 bail!(
-                    "entry {seq} is not an imported record: pass the entries that the import printed"
+                    "entry {seq} is not an imported record: pass the entries that the import printed, or use `--id`, `--run` or `--entry`"
                 );
             }
             Ok(entry.actor)
         };
 
-        let first = read_actor(self.first).await?;
-        let last = read_actor(self.last).await?;
+        let first = read_actor(*range.start()).await?;
+        let last = read_actor(*range.end()).await?;
         if first != last {
             bail!(
                 "the entries are not those of one import: `{first}` added the first, and `{last}` the last"
@@ -122,12 +216,16 @@ impl Arguments {
     /// Retracts the actor's imported records in the range, or in a dry run only counts them.
     ///
     /// Goes through the actor's records from the newest, which needs no right to audit.
-    async fn retract(&self, client: &Client, actor: &str) -> anyhow::Result<Counts> {
+    async fn retract(
+        &self,
+        client: &Client,
+        actor: &str,
+        range: &RangeInclusive<Seq>,
+    ) -> anyhow::Result<Counts> {
         let search = Search {
             actor: Some(actor.to_owned()),
             ..Search::default()
         };
-        let range = Seq(self.first)..=Seq(self.last);
         let mut counts = Counts::default();
 
         let mut page = client.find_records(&search).await?;
@@ -138,7 +236,7 @@ impl Arguments {
         {
             bail!(
                 "entry {} is not sealed yet: try again in a moment",
-                self.last
+                range.end()
             );
         }
 

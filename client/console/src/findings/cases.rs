@@ -129,7 +129,7 @@ impl CaseScan {
                 store.clear(
                     kind,
                     id,
-                    is_retracted.then_some("an import into this case was retracted"),
+                    is_retracted.then_some("a record of this case was retracted"),
                 );
                 continue;
             };

@@ -1,4 +1,4 @@
-//! Follows the records that repeat another observer's call, and marks their segments.
+//! Follows the records that repeat a decision or another observer's call, and marks their segments.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use candor_records::schema::RecordKind;
 use candor_records::view::Record;
 use datafusion::arrow::array::Array as _;
 
+use super::repeats;
 use super::segment::Segment;
 use super::seq_set::SeqSet;
 use super::snapshot::{Cases, Selection, Snapshot};
@@ -41,12 +42,16 @@ impl Copies {
         let mut long_cases = std::mem::take(&mut self.long_cases);
         let mut changes = BTreeMap::<u64, bool>::new();
         for part in snapshot.parts().filter(|part| part.seqs.end > self.next) {
+            // A file's values are stored, so they must not depend on what this process has seen.
+            let from = if part.path().is_some() { 0 } else { self.next };
+            if part.outline.may_have_kind(&repeats::KINDS) {
+                let compute = || repeats::changes_by(part, from, snapshot);
+                changes.extend(part.derive("repeats", &snapshot.first.0, compute)?);
+            }
             if !part.outline.may_have_kind(&KINDS) {
                 continue;
             }
 
-            // A file's values are stored, so they must not depend on what this process has seen.
-            let from = if part.path().is_some() { 0 } else { self.next };
             self.has_reports =
                 self.has_reports || part.derive("reports", &(), || has_reports(part, from))?;
             if self.has_reports {

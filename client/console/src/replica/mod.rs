@@ -34,6 +34,7 @@ pub(crate) mod outline;
 pub(crate) mod partitions;
 mod recovery;
 mod removal;
+mod repeats;
 mod retractions;
 pub(crate) mod rows;
 pub(crate) mod segment;

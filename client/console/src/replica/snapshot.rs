@@ -9,6 +9,7 @@ use candor_client::VerifiedCheckpoint;
 use candor_ledger::entry::{Entry, tenant};
 use candor_ledger::ids::Seq;
 use candor_ledger::recovery::Recovery;
+use candor_records::schema::RecordKind;
 use candor_records::settings::Settings;
 use tokio::task::block_in_place;
 
@@ -49,6 +50,8 @@ pub(crate) type Cases = HashMap<String, Vec<u64>>;
 /// Which entries to find, and by which key. The tenant's register is no case.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Selection {
+    /// Decisions, by case.
+    Decisions,
     /// Records, by case. They decide its answers.
     Records,
     /// Records and erasures, by case. The reasons of its answers also name the erasures.
@@ -195,8 +198,14 @@ impl Selection {
         let operations = rows.texts("op");
 
         for (row, seq) in rows.seqs().iter().enumerate() {
-            let is_selected = kinds.get(row).is_some_and(|kind| kind != tenant::KIND)
-                || (self != Self::Records && operations.get(row) == Some("value.erase"));
+            let is_record = kinds.get(row).is_some_and(|kind| kind != tenant::KIND);
+            let is_selected = match self {
+                Self::Decisions => kinds.get(row) == Some(RecordKind::Decision.name()),
+                Self::Records => is_record,
+                Self::Judged | Self::BySubject => {
+                    is_record || operations.get(row) == Some("value.erase")
+                }
+            };
             if is_selected && let Some(key) = keys.get(row) {
                 visit(key, *seq);
             }
@@ -206,7 +215,7 @@ impl Selection {
 
     fn key(self) -> KeyColumn {
         match self {
-            Self::Records | Self::Judged => KeyColumn::Decision,
+            Self::Decisions | Self::Records | Self::Judged => KeyColumn::Decision,
             Self::BySubject => KeyColumn::Subject,
         }
     }

@@ -18,7 +18,7 @@ tenant, unless you pass `--all-tenants`.
 
 | Name | Rows |
 | --- | --- |
-| `entries` | One per ledger entry. Unlike the views, it includes [retracted](../guides/import.md#retract-an-import) records. |
+| `entries` | One per ledger entry. Unlike the views, it includes [retracted](../guides/retraction.md) records. |
 {views}
 | `case_reviews` | One per [review](#results-of-cases), including those that only a decision states. |
 | `required_reviews` | One per decision or call that [needs a review](#results-of-cases), by its mandate or its own `review_required`. |
@@ -33,7 +33,7 @@ tenant, unless you pass `--all-tenants`.
 ## Columns
 
 `entries`, `ledger` and the views have these columns, as do the Parquet files. A column is null \
-if the entry has no such value. `field(line, 'policy.outcome')` returns any permanent field of a record as text, by its dotted path; a number selects an item of a list. `concerns(line, 'A,B')` is true if a record names one of these pseudonyms among its persons. `is_imported(line)` is true for a record that an import added, and `is_unanswered(line)` for a call that failed before any model answered. `retracted(seq)` is true for a retracted record of the console's tenant. `is_copy(seq)` is true for a [second record of one call](../guides/ingestion.md#a-call-counts-once), which the views leave out too.
+if the entry has no such value. `field(line, 'policy.outcome')` returns any permanent field of a record as text, by its dotted path; a number selects an item of a list. `concerns(line, 'A,B')` is true if a record names one of these pseudonyms among its persons. `is_imported(line)` is true for a record that an import added, and `is_unanswered(line)` for a call that failed before any model answered. `retracted(seq)` is true for a retracted record of the console's tenant. `is_copy(seq)` is true for a repeated decision or a [second record of one call](../guides/ingestion.md#a-call-counts-once), which the views leave out too.
 
 Columns have the ledger's spelling. `as_stored('Tuned Tree')` gives `Tuned%20Tree`, and `as_typed(model)` reverses that. `label(prediction)` is equal for equal values, such as `1`, `1.0` and `true`: use it to compare or group results.
 

@@ -78,14 +78,14 @@ class BufferedClient:
         self._exit_hooks = exit_hooks
         # True if a wait for the ledger has timed out on the way out, and no record was added since.
         self._has_given_up = False
-        if self.client.is_disabled:
+        if self.client._is_disabled:
             self._buffer = cast(Buffer, DisabledBuffer())
             self._exit_hooks = False
             _open.add(self)
             return
 
         sigterm_timeout = close_timeout if exit_hooks else None
-        self._buffer = Buffer(self.client._connection, self.spool, max_bytes, sigterm_timeout)
+        self._buffer = Buffer(self.client._own_connection, self.spool, max_bytes, sigterm_timeout)
         _open.add(self)
         if exit_hooks:
             _hooks.install()
@@ -135,6 +135,11 @@ class BufferedClient:
 
     def _append(self, records: list[Draft], deduplicate: bool) -> None:
         self._check_open()
+        if self.client._redirection is not None:
+            # A test's records must not wait in a spool for the real ledger.
+            self.client._add_drafts(records, deduplicate)
+            return
+
         if self._exit_hooks:
             _hooks.install()
         self._has_given_up = False

@@ -8,10 +8,17 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import MappingView, Set
+from collections.abc import Mapping, MappingView, Set
 from typing import Any
 
-from candor._objects import Omitted, attributes, is_secret_name, is_secret_text, is_service
+from candor._objects import (
+    Omitted,
+    attributes,
+    find_credential,
+    is_secret_name,
+    is_secret_text,
+    is_service,
+)
 from candor._tables import is_large_sparse_matrix, to_coordinates, unpack
 from candor._values import MAX_DEPTH, encode, encode_plain, invalid, simplify, unsupported
 from candor._warnings import warn
@@ -33,6 +40,7 @@ class Capture:
         """Whether a sparse matrix was too large to write out."""
         self._is_strict = is_strict
         self._losses: list[str] = []
+        self._credential: str | None = None
         self._ancestors: set[int] = set()
         self._has_cycle = False
         self._reached = 0
@@ -48,7 +56,9 @@ class Capture:
                 raise
             return json.dumps(self._omit(path, type(value).__qualname__))
 
-    def warn_of_losses(self) -> None:
+    def warn_of_losses(self, is_stored: bool) -> None:
+        if self._credential is not None and is_stored:
+            _warn_of_credential(self._credential)
         if self._losses:
             warn(
                 f"only a placeholder is recorded for {', '.join(self._losses)}: pass the values "
@@ -114,6 +124,8 @@ class Capture:
         converted = {}
         for name, member in members.items():
             member_path = f"{path}.{name}" if shows_names else f"{path}[]"
+            if not is_in_object and (credential := find_credential(name, member)):
+                self._credential = f"{credential} in `{re.split(r'[.[]', path)[0]}`"
             if is_in_object and member is not None and is_secret_name(name):
                 converted[name] = self._omit(member_path, "secret")
             else:
@@ -156,6 +168,19 @@ class Capture:
             if loss not in self._losses:
                 self._losses.append(loss)
         return f"<{reason}>"
+
+
+def check_fields(fields: Mapping[str, Any]) -> None:
+    for name, value in fields.items():
+        if credential := find_credential(name, value):
+            _warn_of_credential(f"{credential} in `fields`")
+
+
+def _warn_of_credential(place: str) -> None:
+    warn(
+        f"{place} looks like a credential, and is stored with the record: take it out of the dict, "
+        "or leave an argument of `observe` out with `ignore`"
+    )
 
 
 def _is_unordered(value: Any) -> bool:

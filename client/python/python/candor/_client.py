@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import atexit
+import logging
 import os
 import weakref
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
@@ -11,7 +12,8 @@ from pathlib import Path
 from typing import Any, TypeVar, cast
 
 from candor._aliases import keyword_alias
-from candor._candor import AuditTrail, Connection, Recorded, SearchPage
+from candor._candor import AuditTrail, Connection, Draft, Recorded, SearchPage, has_default_config
+from candor._columns import is_column, to_column
 from candor._decision_frame import DecisionFrame
 from candor._disabled import DisabledConnection, is_disabled
 from candor._erasure import (
@@ -26,6 +28,8 @@ from candor._erasure import (
 )
 from candor._frames import FrameBuilder, add_content, to_roles, unless_erased
 from candor._outcomes import to_outcomes
+from candor._recent import forget_persons
+from candor._redirection import Redirection
 from candor._requests import (
     FieldsLike,
     Identifier,
@@ -51,6 +55,8 @@ _Self = TypeVar("_Self", bound="_Base")
 class _Base:
     _is_async: bool
     _is_disabled = False
+    _opened: Connection | None = None
+    _running_test: Redirection | None = None
 
     def __init__(
         self,
@@ -98,18 +104,51 @@ class _Base:
         *,
         create: bool = False,
     ) -> None:
-        self._arguments = (address, config, timeout)
+        self._configure((address, config, timeout))
+        self._open(create)
+        if self._running_test is not None:
+            self._running_test.own_clients.add(self)
+
+    def _configure(self, arguments: tuple[str | None, Path | None, float | None]) -> None:
+        self._arguments = arguments
         self._unconfirmed = Unconfirmed()
         self._is_disabled = is_disabled()
-        if self._is_disabled:
-            self._connection = cast(Connection, DisabledConnection(self._is_async))
-            return
 
-        self._connection = Connection(config, to_endpoint(address), timeout, self._is_async, create)
-        if self._is_local:
+    def _open(self, create: bool) -> Connection:
+        address, config, timeout = self._arguments
+        if self._is_disabled:
+            self._opened = cast(Connection, DisabledConnection(self._is_async))
+            return self._opened
+
+        self._opened = Connection(config, to_endpoint(address), timeout, self._is_async, create)
+        if self._opened.directory is not None:
             _local_clients.add(self)
             # A copy may be unpickled in another working directory.
             self._arguments = (address, config and config.absolute(), timeout)
+        return self._opened
+
+    @property
+    def _redirection(self) -> Redirection | None:
+        test = self._running_test
+        return test if test is not None and test.applies_to(self, self._arguments[1]) else None
+
+    @property
+    def _connection(self) -> Connection:
+        if (test := self._redirection) is not None:
+            return test.connection(self._is_async)
+        return self._own_connection
+
+    @property
+    def _own_connection(self) -> Connection:
+        """A copy that was unpickled on another machine uses the ledger that is configured there."""
+        if self._opened is not None:
+            return self._opened
+
+        _, config, timeout = self._arguments
+        if config is not None and not config.exists() and os.environ.get("CANDOR_CONFIG"):
+            logging.getLogger("candor").warning("%s does not exist: using $CANDOR_CONFIG", config)
+            self._arguments = (None, None, timeout)
+        return self._open(create=False)
 
     @property
     def _is_local(self) -> bool:
@@ -119,14 +158,20 @@ class _Base:
     @property
     def is_disabled(self) -> bool:
         """Whether this client records nothing, because `$CANDOR_DISABLED` was set at its start."""
-        return self._is_disabled
+        return self._is_disabled and self._redirection is None
 
     def __getstate__(self) -> tuple[str | None, Path | None, float | None]:
         """Pickles only the constructor arguments, so a copy opens its own connection."""
+        if (test := self._redirection) is not None:
+            return None, test.directory, None
         return self._arguments
 
     def __setstate__(self, arguments: tuple[str | None, Path | None, float | None]) -> None:
-        self._connect(*arguments)
+        self._configure(arguments)
+        _, config, _ = arguments
+        is_present = has_default_config() if config is None else config.exists()
+        if is_present and self._redirection is None:
+            self._open(create=False)
 
     def __repr__(self) -> str:
         if self.is_disabled:
@@ -142,7 +187,8 @@ class _Base:
 
     def close(self) -> None:
         """Releases the connections once the calls in flight end. A later call reconnects."""
-        self._connection.close()
+        if self._opened is not None:
+            self._opened.close()
 
     @property
     def tenant(self) -> str:
@@ -275,7 +321,7 @@ class Client(_Base):
         """Yields the entries that match all the given filters, newest first.
 
         `since` and `until` are inclusive, and apply to `Recorded.occurred`. A date includes that
-        whole day in UTC, and a `timedelta` means that long ago.
+        whole day in UTC, and a `timedelta` means that long ago. Check `Recorded.retracted`.
         """
         version = to_version(model_version)
         filters = [*_to_identifiers(decision, trace_id, person), model, version, actor, kind]
@@ -355,6 +401,41 @@ class Client(_Base):
             )
         )
 
+    def preview_retraction(
+        self, ids: Any = None, *, run: str | None = None, entries: Any = None
+    ) -> list[Recorded]:
+        """Returns the records that `retract` would cover, oldest first. It retracts nothing."""
+        return list(self._connection.retract(*_to_retraction(ids, run, entries), None))
+
+    def retract(
+        self,
+        ids: Any = None,
+        *,
+        run: str | None = None,
+        entries: Any = None,
+        reason: str,
+        approver: str,
+    ) -> list[Recorded]:
+        """Retracts records that were added by mistake, and returns them. It can be repeated.
+
+        They stay in the ledger, marked, and leave all figures. No verdict turns green by it.
+
+        Args:
+            ids: One decision ID or several. Their reviews and outcomes are retracted too.
+            run: Instead, the `last_run` of a wrapped model, or a record's field `candor_run`.
+            entries: Instead, the `seq` of one record or of several.
+            reason: A few words, which are permanent.
+            approver: The person who answers for it.
+
+        Raises:
+            FieldError: An ID or the run has no records. Nothing was retracted.
+        """
+        records = list(
+            self._connection.retract(*_to_retraction(ids, run, entries), (reason, approver))
+        )
+        forget_persons(self._connection, (record.decision_id for record in records))
+        return records
+
     def set_hold(
         self, subject: Identifier, *, approver: str, reason: str | None = None
     ) -> HoldChange:
@@ -420,7 +501,7 @@ class Client(_Base):
             if len(builder.entries) == limit:
                 break
         self._read_contents(builder)
-        return builder.build(self._connection.retracted(builder.entries))
+        return builder.build()
 
     def add_outcomes(self, ids: Any, truth: Any, *, occurred: Any) -> list[Recorded]:
         """Records the true result of each decision, and returns the records that were new.
@@ -460,6 +541,11 @@ class Client(_Base):
         for row, seq, role in builder.contents():
             with unless_erased():
                 add_content(row, role, self.read(seq, role))
+
+    def _add_drafts(self, drafts: list[Draft], deduplicate: bool) -> None:
+        for outcome in self._connection.add(drafts, [None] * len(drafts), False, deduplicate):
+            if isinstance(outcome, CandorError):
+                raise outcome
 
     def _change_hold(self, record: Record) -> HoldChange:
         recorded = _single_result(self._send([record], True, False))
@@ -620,6 +706,28 @@ class AsyncClient(_Base):
             )
         )
 
+    async def preview_retraction(
+        self, ids: Any = None, *, run: str | None = None, entries: Any = None
+    ) -> list[Recorded]:
+        """See `Client.preview_retraction`."""
+        return list(await self._connection.retract(*_to_retraction(ids, run, entries), None))
+
+    async def retract(
+        self,
+        ids: Any = None,
+        *,
+        run: str | None = None,
+        entries: Any = None,
+        reason: str,
+        approver: str,
+    ) -> list[Recorded]:
+        """See `Client.retract`."""
+        records = list(
+            await self._connection.retract(*_to_retraction(ids, run, entries), (reason, approver))
+        )
+        forget_persons(self._connection, (record.decision_id for record in records))
+        return records
+
     async def set_hold(
         self, subject: Identifier, *, approver: str, reason: str | None = None
     ) -> HoldChange:
@@ -661,7 +769,7 @@ class AsyncClient(_Base):
             if len(builder.entries) == limit:
                 break
         await self._read_contents(builder)
-        return builder.build(await self._connection.retracted(builder.entries))
+        return builder.build()
 
     async def add_outcomes(self, ids: Any, truth: Any, *, occurred: Any) -> list[Recorded]:
         """See `Client.add_outcomes`."""
@@ -711,6 +819,21 @@ def _to_target(person: Identifier | None, decision: Identifier | None) -> tuple[
     if decision is not None and person is None:
         return _to_required(decision, "decision"), False
     raise TypeError("pass either `person` or `decision`")
+
+
+def _to_retraction(
+    ids: Any, run: str | None, entries: Any
+) -> tuple[list[str], str | None, list[int]]:
+    if sum(target is not None for target in (ids, run, entries)) != 1:
+        raise TypeError("pass one of `ids`, `run` and `entries`")
+    names = [_to_required(name, "ids") for name in _to_list(ids, "ids")]
+    return names, run, _to_list(entries, "entries")
+
+
+def _to_list(value: Any, name: str) -> list[Any]:
+    if value is None:
+        return []
+    return to_column(value, name) if is_column(value) else [value]
 
 
 def _to_required(value: Identifier, name: str) -> str:

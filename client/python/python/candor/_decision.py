@@ -96,7 +96,7 @@ class Content:
             fields["contents"] = "too-long"
 
     def warn_of_losses(self, role: str, is_stored: bool) -> None:
-        self.capture.warn_of_losses()
+        self.capture.warn_of_losses(is_stored)
         if is_stored and self.text is None:
             warn(f"the {role} has more than 2 MiB, so only its hash is recorded")
 

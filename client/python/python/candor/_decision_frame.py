@@ -59,7 +59,7 @@ class DecisionFrame(FrameBuilder):
         pandas = self._pandas
         if self._reads_texts_as_input:
             self._rows = [_with_texts_as_input(row) for row in self._rows]
-        frame = self.build([]).drop(columns=["kind", "retracted"])
+        frame = self.build().drop(columns=["kind", "retracted"])
 
         # A decision's own field must not pass for what a review or an outcome has recorded.
         joined = ("result", "truth", "truth_occurred")

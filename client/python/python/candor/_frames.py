@@ -47,13 +47,13 @@ class FrameBuilder:
     def _roles_among(self, stored: dict[str, Any]) -> list[str]:
         return [role for role in self._roles if role in stored]
 
-    def build(self, retracted: Iterable[int]) -> Any:
+    def build(self) -> Any:
         pandas = self._pandas
         names = list(dict.fromkeys([*_COLUMNS, *(name for row in self._rows for name in row)]))
         frame = pandas.DataFrame(self._rows, columns=names)
         for name in ("occurred", "recorded"):
             frame[name] = pandas.to_datetime(frame[name], utc=True)
-        frame["retracted"] = frame["seq"].isin(list(retracted))
+        frame["retracted"] = pandas.Series([entry.retracted for entry in self.entries], dtype=bool)
         for name in names[len(_COLUMNS) :]:
             is_content = name.partition(".")[0] in self._roles and not name.startswith("texts.")
             if not is_content and _holds_fractions(name, (row.get(name) for row in self._rows)):

@@ -8,16 +8,17 @@ import hashlib
 import math
 import os
 import secrets
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timezone
 from decimal import Decimal
 from typing import Any, TypeVar, overload
 
+from candor import _recent
 from candor._aliases import keyword_alias
 from candor._buffered import BufferedClient
-from candor._candor import Recorded
-from candor._capture import Capture
+from candor._candor import Connection, Recorded
+from candor._capture import Capture, check_fields
 from candor._client import Client
 from candor._decision import Content, Decision, Observation, link_to_enclosing
 from candor._destination import Destination
@@ -26,6 +27,7 @@ from candor._objects import is_service
 from candor._observe import Observer
 from candor._requests import Identifier, Record, format_time, source_id, to_json, to_time
 from candor._retries import Bounded, digest
+from candor._rules import to_rule
 from candor._tables import is_large_sparse_matrix, unpack
 from candor._values import (
     as_mapping,
@@ -153,7 +155,7 @@ class AIAuditLogger(Destination):
         )
         if deduplicate and (decision is None or occurred is None):
             raise invalid("deduplicate", "requires `decision_id` and `timestamp`")
-        data, former_data, input_hash = _encode_input(input_data)
+        data, former_data, input_hash = _encode_input(input_data, store_input)
         fields = self._fields(trace_id, prediction, confidence, score, human_review_required)
         fields.update(input_hash=input_hash, explanation_ref=explanation_ref, person=person)
         # The latency is left out, because a caller that retries often measures it again.
@@ -175,6 +177,7 @@ class AIAuditLogger(Destination):
                 self._unconfirmed.remember(_identify(call), attempt)
             raise
         link_to_enclosing(self._link, decision, person)
+        self._check_person(record)
         return self._entry_type(
             decision_id=decision,
             trace_id=fields["trace_id"],
@@ -278,22 +281,41 @@ class AIAuditLogger(Destination):
         return observer.wrap if function is None else observer.wrap(function)
 
     def wrap(
-        self, model: Any, *, store_input: bool = True, fields: Mapping[str, Any] | None = None
+        self,
+        model: Any,
+        *,
+        threshold: float | None = None,
+        labels: Sequence[Any] | None = None,
+        rule: Callable[[Any], Any] | None = None,
+        rule_name: str | None = None,
+        scores_only: bool = False,
+        store_input: bool = True,
+        fields: Mapping[str, Any] | None = None,
     ) -> RecordedModel:
         """Wraps a fitted scikit-learn model or pipeline, so that each row is a decision.
 
-            model = logger.wrap(pipeline)
+            model = logger.wrap(pipeline, threshold=0.2)
             model.predict(X, ids=loans["id"], persons=loans["customer"])
 
-        `predict`, `predict_proba`, `predict_log_proba` and `decision_function` return the model's
-        result once all rows are recorded, and otherwise raise a `CandorError`. `ids`, which default
-        to random ones, and `persons` have a value for each row. Every call is recorded anew.
+        `predict`, `predict_proba`, `predict_log_proba` and `decision_function` return once all rows
+        are recorded, and otherwise raise a `CandorError`. `ids`, which default to random ones, and
+        `persons` have a value for each row. A row that repeats its ID's decision counts once.
 
-        The prediction, its probability as `confidence`, and of two classes the second's probability
-        as `score` are permanent. The row is erasable content.
+        With `threshold` or `rule`, each of them records that decision, and `predict` returns it.
+        Without, the model's own label is recorded, and a call that does not return it warns.
+
+        The prediction, its probability as `confidence`, the `score` and the rule's name are
+        permanent. The row is erasable content.
 
         Args:
             model: An object with the method `predict`.
+            threshold: The score above which the second label is decided. The score is the second
+                class's probability, or else the result of `decision_function` or `predict`.
+            labels: The decisions up to and above the threshold. They default to the classes.
+            rule: A function from one row's score to its decision. With more than two classes, it
+                gets a list.
+            rule_name: The text to record. It defaults to the threshold, or the function's name.
+            scores_only: Whether to record no decision until `RecordedModel.decide` is called.
             store_input: Whether to store each row, or only its digest.
             fields: Further fields of every decision, such as `{"category": "loan"}`.
         """
@@ -301,7 +323,12 @@ class AIAuditLogger(Destination):
             raise invalid("model", "expected an object with `predict` that is not wrapped yet")
         if fields and "person" in fields:
             raise invalid("fields", "cannot have `person`: pass `persons` to each call")
-        return RecordedModel(model, self, store_input, dict(fields or {}))
+
+        own_rule = to_rule(model, threshold, labels, rule, rule_name)
+        if scores_only and own_rule is not None:
+            raise invalid("scores_only", "cannot be combined with `threshold` or `rule`")
+        check_fields(fields or {})
+        return RecordedModel(model, self, store_input, dict(fields or {}), own_rule, scores_only)
 
     def flush(self, timeout: float | None = 30.0) -> None:
         """In buffered mode, waits until the ledger has the decisions. See `BufferedClient`."""
@@ -375,8 +402,11 @@ class AIAuditLogger(Destination):
             if content is not None:
                 content.attach(role, stored[role], own, contents)
         fields = {**decision.fields, **{name: it for name, it in own.items() if it is not None}}
-        recorded_hash = self._add(Record(decision.decision_id, fields, contents=contents), False)
+        record = Record(decision.decision_id, fields, contents=contents)
+        recorded_hash = self._add(record, False)
         try:
+            self._check_person(record)
+            check_fields(decision.fields)
             _warn_of_losses(stored, seen)
             for name, value in decision.fields.items():
                 if fields[name] is not value and str(fields[name]) != str(value):
@@ -400,6 +430,14 @@ class AIAuditLogger(Destination):
             environment=self.environment,
             recorded_input_hash=recorded_hash,
         )
+
+    def _check_person(self, record: Record) -> None:
+        """Compares only within this process, so that a decision costs no search."""
+        connection = getattr(self.client, "_connection", None)
+        if isinstance(connection, Connection):
+            is_other = _recent.has_other_person(connection, record)
+            _recent.remember(connection, record)
+            _recent.warn_of_other_persons([record] if is_other else [])
 
     def _add(self, record: Record, deduplicate: bool) -> str | None:
         """Adds a record, and returns its `input_hash` as the ledger has it or will have it."""
@@ -426,7 +464,7 @@ def _warn_of_losses(stored: dict[str, bool], seen: Observation) -> None:
             content.warn_of_losses(role, stored[role])
 
 
-def _encode_input(value: Any) -> tuple[str, str, str]:
+def _encode_input(value: Any, is_stored: bool) -> tuple[str, str, str]:
     """Returns the input as JSON, the same as earlier releases stored it, and its SHA-256 digest."""
     if isinstance(value, Iterator) and not hasattr(value, "keys"):
         value = as_mapping(value, "input_data")
@@ -438,7 +476,7 @@ def _encode_input(value: Any) -> tuple[str, str, str]:
 
     capture = Capture(is_strict=True)
     data = capture.encode(value if named is None else named, "input_data")
-    capture.warn_of_losses()
+    capture.warn_of_losses(is_stored)
 
     # An input that a release accepted keeps its digest, by which it may be looked up.
     if not capture.has_coordinates:

@@ -4,28 +4,36 @@ from __future__ import annotations
 
 import copy
 import functools
+import importlib
 import itertools
 import secrets
+import sys
+import traceback
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from datetime import datetime, timezone
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
-from candor._candor import Draft
 from candor._columns import check_alignment, to_column
-from candor._decision import Content, link_to_enclosing
-from candor._requests import Record, format_time, to_record
+from candor._decision import Content
+from candor._requests import Record
+from candor._rules import Rule, to_rule_name
+from candor._runs import UNRETURNED, Run
 from candor._tables import by_name
 from candor._values import invalid, simplify, to_identifier
-from candor.errors import CandorError
 
 if TYPE_CHECKING:
     from candor._logger import AIAuditLogger
 
 _RECORDED_METHODS = ("predict", "predict_proba", "predict_log_proba", "decision_function")
 
-# One request, so that an outage costs one timeout.
-_BATCH_SIZE = 256
+# With one of these, LightGBM and XGBoost explain a prediction, and make none.
+_EXPLAINING_OPTIONS = ("pred_contrib", "pred_contribs", "pred_interactions", "pred_leaf")
+# With one of these, their `predict` returns a score.
+_SCORING_OPTIONS = ("output_margin", "raw_score")
+
+# These call a model to measure it, which decides nothing about anybody.
+_EVALUATING_MODULES = ("sklearn.inspection.", "sklearn.metrics.")
+_CROSS_VALIDATION = ("sklearn.model_selection._validation",)
 
 # The ledger writes numbers out, and naive Bayes returns 1e-300, which would not fit into a field.
 _DECIMALS_MAX = 100
@@ -40,75 +48,202 @@ class RecordedModel:
     logger: AIAuditLogger
     store_input: bool
     fields: Mapping[str, Any]
+    _rule: Rule | None = None
+    _scores_only: bool = False
+    last_run: str | None = None
+    """The ID by which `Client.retract` finds the records of the last call."""
 
     def __getattr__(self, name: str) -> Any:
         # While it is unpickled, the object has no `model` yet.
-        if name.startswith("_") or name == "model":
+        if name == "model" or (name.startswith("_") and name != "_estimator_type"):
             raise AttributeError(name)
 
         member = getattr(self.model, name)
         if name in _RECORDED_METHODS:
-            return functools.partial(self._call, name)
-        if callable(member):
-            # `fit` would hand back the bare model, and change what its version stands for.
-            raise AttributeError(f"`{name}` is not recorded: call it on `.model`")
+            method = functools.partial(self._call, name)
+            vars(method)["__name__"] = name
+            return method
+        if name == "fit":
+            # Scorers ask for it. It would change what the model's version stands for.
+            return functools.partial(_refuse, name)
+        if callable(member) and (name != "score" or self._rule is not None):
+            _refuse(name)
         return member
+
+    def __sklearn_tags__(self) -> Any:
+        return self.model.__sklearn_tags__()
+
+    def __sklearn_is_fitted__(self) -> bool:
+        return True
+
+    def __sklearn_clone__(self) -> Any:
+        # Any other clone could go into use, and would record nothing.
+        if self._rule is not None or not _is_called_from(_CROSS_VALIDATION):
+            raise TypeError("a wrapped model cannot be fitted again: pass its `.model`")
+        return importlib.import_module("sklearn.base").clone(self.model)
+
+    def decide(self, ids: Any, decisions: Any, *, rule_name: str | None = None) -> None:
+        """Records what was decided on the scores of a model that has `scores_only`.
+
+        Any process can call it. Each decision takes over the score and the person of its ID, except
+        in buffered mode and without the right `read`. Those are then only in the same case.
+
+        Raises:
+            FieldError: A row is invalid, or its ID has no score of this model. None was added.
+        """
+        if self.logger.client.is_disabled:
+            return
+
+        check_alignment(ids=ids, decisions=decisions)
+        labels = [simplify(label, "decisions") for label in to_column(decisions, "decisions")]
+        names = _to_ids(to_column(ids, "ids"), len(labels))
+        if None in labels:
+            raise invalid("decisions", f"the one at position {labels.index(None)} is missing")
+
+        records = []
+        for name, label, scored in zip(names, labels, self._find_scores(names), strict=True):
+            score = float(scored["score"]) if "score" in scored else None
+            fields = self._fields(label, None, score)
+            fields["person"] = scored.get("person")
+            if "candor_persons" in scored:
+                fields["person"] = [scored["person"], *scored["candor_persons"]]
+            if rule_name is not None:
+                fields["candor_rule"] = to_rule_name(rule_name)
+            records.append(Record(name, fields))
+
+        run = Run(self.logger, records)
+        run.compare()
+        self.last_run = run.id
+        run.send()
+
+    def _find_scores(self, ids: list[str]) -> list[dict[str, Any]]:
+        model = to_identifier(self.logger.model_id, "model_id")
+        probes = [Record(name, {"model": model}, "inference") for name in ids]
+        precedents = Run(self.logger, probes).find_precedents(are_known=True)
+        if precedents is None:
+            return [{} for _ in ids]
+
+        scores = [found.latest.fields if found.latest else {} for found in precedents]
+        for name, fields in zip(ids, scores, strict=True):
+            if fields.get("model") != model:
+                raise invalid(
+                    "ids", f"`{name}` has no latest score of this model: see `scores_only`"
+                )
+        return scores
 
     def _call(
         self, method: str, X: Any, *, ids: Any = None, persons: Any = None, **options: Any
     ) -> Any:
-        client = self.logger.client
-        if client.is_disabled:
+        if any(options.get(name) for name in _EXPLAINING_OPTIONS):
             return getattr(self.model, method)(X, **options)
 
-        # The rows are encoded first, because a model with `copy=False` changes them.
         X = list(X) if isinstance(X, Iterator) else X
+        is_label = method == "predict" and not any(options.get(name) for name in _SCORING_OPTIONS)
+        is_anonymous = ids is None and persons is None
+        if (
+            is_anonymous and _is_called_from(_EVALUATING_MODULES)
+        ) or self.logger.client.is_disabled:
+            if self._rule is None or not is_label:
+                return getattr(self.model, method)(X, **options)
+            result, _ = self._predict(method, is_label, X, options)
+            return result
+
+        # The rows are encoded first, because a model with `copy=False` changes them.
         check_alignment(X=X, ids=ids, persons=persons)
         inputs = [Content.from_value(row, "X") for row in _split_rows(X, self.model)]
         count = len(inputs)
-        ids = _to_ids(ids, count)
+        names = _to_ids(ids, count)
         persons = [None] * count if persons is None else to_column(persons, "persons", count)
 
-        occurred = format_time(datetime.now(timezone.utc))
-        results = self._run(method, X, options)
-        columns = {name: _split_result(name, result, count) for name, result in results.items()}
+        result, rows = self._predict(method, is_label, X, options, count)
+        is_unreturned = not is_label and self._rule is None and not self._scores_only
         classes = simplify(getattr(self.model, "classes_", None), "classes_")
 
         records = []
-        for position, content in enumerate(inputs):
-            row = {name: column[position] for name, column in columns.items()}
-            fields = self._decision_fields(row, classes)
-            fields.update(occurred=occurred, person=persons[position])
+        for name, person, content, row in zip(names, persons, inputs, rows, strict=True):
+            fields = {**self._row_fields(row, classes), "person": person}
+            if is_unreturned:
+                fields[UNRETURNED] = True
             contents = {"input": content}
-            if method != "predict":
-                contents["output"] = Content.from_value(row[method], "output")
-            records.append(self._to_record(ids[position], fields, contents))
+            if not is_label or self._scores_only:
+                contents["output"] = Content.from_value(row["output"], "output")
+            records.append(self._to_record(name, fields, contents))
 
-        self._add(records)
-        return results[method]
+        run = Run(self.logger, records)
+        if ids is not None:
+            run.compare()
+        # The label of such a model follows its user's threshold.
+        has_threshold = any(hasattr(self.model, name) for name in ("threshold", "best_threshold_"))
+        if is_unreturned and not has_threshold:
+            run.warn_of_labels(method)
 
-    def _run(self, method: str, X: Any, options: dict[str, Any]) -> dict[str, Any]:
-        """Calls the method, and those that give the label and its probability."""
-        results = {}
-        for other in ("predict", "predict_proba"):
-            if other != method and hasattr(self.model, other):
-                results[other] = getattr(self.model, other)(copy.deepcopy(X), **options)
-        results[method] = getattr(self.model, method)(X, **options)
-        return results
+        self.last_run = run.id
+        run.send()
+        return result
 
-    def _decision_fields(self, row: dict[str, Any], classes: Any) -> dict[str, Any]:
-        prediction = _rounded(row["predict"])
+    def _predict(
+        self, method: str, is_label: bool, X: Any, options: dict[str, Any], count: int | None = None
+    ) -> tuple[Any, list[dict[str, Any]]]:
+        """Returns what the caller gets, and for each row the results that its record needs."""
+        plain = {name: value for name, value in options.items() if name not in _SCORING_OPTIONS}
+        scorers = ("predict_proba", "decision_function", "predict")
+        scorer = next(name for name in scorers if hasattr(self.model, name))
+        needed = {"score": scorer}
+        if self._rule is None and not self._scores_only:
+            needed = {"label": "predict", **(needed if scorer == "predict_proba" else {})}
+
+        results = {
+            role: getattr(self.model, other)(copy.deepcopy(X), **plain)
+            for role, other in needed.items()
+            if other != method or len(plain) < len(options)
+        }
+        result = getattr(self.model, method)(X, **options)
+        columns = {"output": _split_result(method, result, count)}
+        for role, other in needed.items():
+            columns[role] = (
+                _split_result(other, results[role], count) if role in results else columns["output"]
+            )
+
+        if self._rule is not None:
+            labels = [self._rule.decide(self._to_score(score)) for score in columns["score"]]
+            if any(label is None for label in labels):
+                raise invalid("rule", "returned no decision for a row")
+            columns["label"] = [simplify(label, "rule") for label in labels]
+            if is_label:
+                result = sys.modules["numpy"].array(labels) if hasattr(result, "shape") else labels
+
+        rows = zip(*columns.values(), strict=True)
+        return result, [dict(zip(columns, row, strict=True)) for row in rows]
+
+    def _to_score(self, values: Any) -> Any:
+        """Returns a lone value, of two probabilities the second, and otherwise all values."""
+        length = 2 if hasattr(self.model, "predict_proba") else 1
+        if isinstance(values, list) and len(values) == length and not isinstance(values[-1], list):
+            return values[-1]
+        return values
+
+    def _row_fields(self, row: dict[str, Any], classes: Any) -> dict[str, Any]:
+        prediction = _rounded(row.get("label"))
         if isinstance(prediction, list) and len(prediction) == 1:
             (prediction,) = prediction
 
         confidence = score = None
-        probabilities = _rounded(row.get("predict_proba"))
-        if isinstance(probabilities, list) and not isinstance(prediction, list):
-            by_class = dict(zip(classes or [], probabilities, strict=False))
+        values = _rounded(row.get("score"))
+        has_probabilities = isinstance(values, list) and hasattr(self.model, "predict_proba")
+        if has_probabilities and not isinstance(prediction, (list, dict)):
+            by_class = dict(zip(classes or [], values, strict=False))
             # Under a tuned threshold, this is not the highest probability.
             confidence = by_class.get(prediction)
-            score = probabilities[1] if len(by_class) == 2 else None
+            score = values[1] if len(by_class) == 2 else None
+        if (self._rule or self._scores_only) and type(self._to_score(values)) in (int, float):
+            score = self._to_score(values)
 
+        fields = self._fields(prediction, confidence, score)
+        if self._rule is not None:
+            fields["candor_rule"] = self._rule.name
+        return fields
+
+    def _fields(self, prediction: Any, confidence: Any, score: Any) -> dict[str, Any]:
         # The rows share no trace, which would link the cases of different persons.
         own = self.logger._fields(None, prediction, confidence, score, None)
         return {**self.fields, **{name: value for name, value in own.items() if value is not None}}
@@ -121,44 +256,17 @@ class RecordedModel:
             is_stored = self.store_input or role != "input"
             content.attach(role, is_stored, fields, texts)
             content.warn_of_losses(role, is_stored)
-        return Record(decision_id, fields, contents=texts)
+        kind = "inference" if self._scores_only else "decision"
+        return Record(decision_id, fields, kind, contents=texts)
 
-    def _add(self, records: list[Record]) -> None:
-        # Records are permanent, so one invalid row must stop the call before any is sent.
-        connection = self.logger.client._connection
-        is_buffered = self.logger.buffer is not None
-        converted = []
-        for position, record in enumerate(records):
-            draft = to_record(connection, record, False, unique=is_buffered, permanent="score")
-            if problem := draft.find_problem():
-                raise invalid("X", f"the row at position {position} is invalid: {problem}")
-            converted.append(draft)
 
-        for start in range(0, len(records), _BATCH_SIZE):
-            batch = slice(start, start + _BATCH_SIZE)
-            try:
-                self._send(converted[batch])
-            except CandorError as error:
-                message = (
-                    f"recording stopped after at least {start} of {len(records)} rows: {error}"
-                )
-                raise type(error)(message, error.code, error.fault, error.request_id) from None
-            finally:
-                # Even after an error, some may be in the ledger, where an erasure must find them.
-                for record in records[batch]:
-                    link_to_enclosing(self.logger._link, record.subject, record.fields["person"])
+def _refuse(method: str, *_arguments: Any, **_options: Any) -> NoReturn:
+    raise AttributeError(f"`{method}` is not recorded: call it on `.model`")
 
-    def _send(self, records: list[Draft]) -> None:
-        if self.logger.buffer is not None:
-            self.logger.buffer._append(records, deduplicate=False)
-            return
 
-        connection = self.logger.client._connection
-        for outcome in connection.add(
-            records, [None] * len(records), sealed=False, deduplicate=False
-        ):
-            if isinstance(outcome, CandorError):
-                raise outcome
+def _is_called_from(modules: tuple[str, ...]) -> bool:
+    frames = traceback.walk_stack(sys._getframe())
+    return any(str(frame.f_globals.get("__name__")).startswith(modules) for frame, _ in frames)
 
 
 def _rounded(value: Any) -> Any:
@@ -207,7 +315,7 @@ def _sparse_rows(matrix: Any) -> Iterator[dict[int, Any]]:
         yield dict(zip(columns, matrix.data[start:end].tolist(), strict=True))
 
 
-def _split_result(method: str, result: Any, count: int) -> list[Any]:
+def _split_result(method: str, result: Any, count: int | None) -> list[Any]:
     if isinstance(result, tuple) and result and hasattr(result[0], "shape"):
         # With `return_std`, the predictions come first.
         result = result[0]

@@ -173,10 +173,14 @@ fields! {
     CALL_ID: Text = "call_id", "The `call_id` of several kinds";
     CANDOR_ACTION: Json = "candor_action", "Keyed digests by which a gateway recognises other reports of a call";
     CANDOR_KEY: Text = "candor_key", "Id of the tenant key that the record was written with. Only the SDK sets it";
+    CANDOR_LIVE: Flag = "candor_live", "Whether a retraction also covers records that no import added";
     CANDOR_PERSONS: List = "candor_persons", "Pseudonyms of the persons after the first. Only the SDK sets it";
+    CANDOR_RULE: Text = "candor_rule", "Rule that turned the score into the decision";
+    CANDOR_RUN: Text = "candor_run", "Id of the call of a wrapped model that wrote the record";
     CANDOR_SCHEMA: Flag = "candor_schema", "Whether the tool is only a schema for structured output";
     CANDOR_SEEN: Count = "candor_seen", "Latest decision or review that the reviewer saw";
     CANDOR_TURN: Json = "candor_turn", "Keyed digests by which a gateway recognises the next turn";
+    CANDOR_UNRETURNED: Flag = "candor_unreturned", "Whether the prediction is the model's own label, which its caller never got";
     CAPTURE: CaptureMethod = "capture", "How the record was captured";
     CATEGORY: Text = "category", "The `category` of several kinds";
     CHECKS: Count = "checks", "Number of checks";

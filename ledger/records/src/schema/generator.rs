@@ -28,13 +28,17 @@ const OTHER_KINDS: [&str; 6] = [
 
 /// The constant, type, name and title of their fields, and of the members of other fields.
 #[rustfmt::skip]
-const OTHER_FIELDS: [[&str; 4]; 18] = [
+const OTHER_FIELDS: [[&str; 4]; 22] = [
     ["ASSIGNEE", "Text", "assignee", "New owner of a finding"],
     ["BASIS", "Text", "basis", "Identifier of the facts on which a finding was closed"],
     ["CANDOR_ACTION", "Json", "candor_action", "Keyed digests by which a gateway recognises other reports of a call"],
+    ["CANDOR_LIVE", "Flag", "candor_live", "Whether a retraction also covers records that no import added"],
+    ["CANDOR_RULE", "Text", "candor_rule", "Rule that turned the score into the decision"],
+    ["CANDOR_RUN", "Text", "candor_run", "Id of the call of a wrapped model that wrote the record"],
     ["CANDOR_SCHEMA", "Flag", "candor_schema", "Whether the tool is only a schema for structured output"],
     ["CANDOR_SEEN", "Count", "candor_seen", "Latest decision or review that the reviewer saw"],
     ["CANDOR_TURN", "Json", "candor_turn", "Keyed digests by which a gateway recognises the next turn"],
+    ["CANDOR_UNRETURNED", "Flag", "candor_unreturned", "Whether the prediction is the model's own label, which its caller never got"],
     ["FINDING", "Text", "finding", "Id of a finding"],
     ["FINDING_KIND", "Text", "finding_kind", "Cause of a finding"],
     ["FINDING_STEP", "Text", "step", "Action on a finding"],

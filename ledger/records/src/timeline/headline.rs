@@ -2,6 +2,7 @@
 
 use candor_ledger::canonical::{Object, Value};
 
+use crate::case::UNRETURNED;
 use crate::names;
 use crate::review::{AS_STATED, Review};
 use crate::schema::{Field, FieldType, HoldAction, RecordKind, ReviewAction, field};
@@ -17,6 +18,10 @@ impl Headline<'_> {
                 let mut result = self.take(field::PREDICTION);
                 if result.is_empty() {
                     result.push_str("decided");
+                }
+                if field::CANDOR_UNRETURNED.read(self.0) == Some(true) {
+                    self.0.remove(field::CANDOR_UNRETURNED.name());
+                    result.push_str(UNRETURNED);
                 }
                 let model = self.clause(", by model ", field::MODEL);
                 let version = self.clause(" ", field::MODEL_VERSION);

@@ -82,10 +82,12 @@ const STEP_KINDS_SINCE_V2: [RecordKind; 6] = [
 ];
 
 /// Labels for fields whose names are not self-explanatory.
-const LABELS: [(&str, &str); 13] = [
+const LABELS: [(&str, &str); 15] = [
     (field::ALTERNATIVES.name(), "alternative predictions"),
     (field::ARGS_HASH.name(), "digest of the arguments"),
     (field::AUTHORITY.name(), "on the authority of"),
+    (field::CANDOR_RULE.name(), "decided by the rule"),
+    (field::CANDOR_RUN.name(), "run"),
     (field::CANDOR_SCHEMA.name(), "structured output"),
     (field::CANDOR_SEEN.name(), "saw the case as of entry"),
     (field::CONSEQUENCE.name(), "impact"),
@@ -231,7 +233,14 @@ impl Timeline<'_> {
             mark_retracted(&case, &mut chapters);
         }
         if self.revision >= Revision::V3 {
-            mark_copies(&case, &mut chapters);
+            mark_copies(&case.copies(), &mut chapters);
+        }
+        if self.revision >= Revision::V4 {
+            let repeats = case
+                .repeats()
+                .into_iter()
+                .map(|(seq, first)| (seq, Some(first)));
+            mark_copies(&repeats.collect(), &mut chapters);
         }
         chapters
     }
@@ -429,8 +438,7 @@ fn add_stated_reviews(case: &Case<'_>, chapters: &mut [Chapter]) {
     }
 }
 
-fn mark_copies(case: &Case<'_>, chapters: &mut [Chapter]) {
-    let copies = case.copies();
+fn mark_copies(copies: &BTreeMap<Seq, Option<Seq>>, chapters: &mut [Chapter]) {
     for step in chapters.iter_mut().flat_map(|chapter| &mut chapter.steps) {
         if let Some(counted) = copies.get(&step.seq) {
             step.headline.insert_str(0, "reported again: ");
@@ -706,6 +714,9 @@ impl RecordEntry<'_> {
 
         match self.kind().and_then(|kind| Headline(fields).write(kind)) {
             Some(headline) => headline,
+            None if self.is_retraction() && fields.remove(field::CANDOR_LIVE.name()).is_some() => {
+                "retracted records".to_owned()
+            }
             None if self.is_retraction() => "retracted an import".to_owned(),
             None if self.is_register() => "changed the register".to_owned(),
             None => self.record.kind.clone(),

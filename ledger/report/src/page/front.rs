@@ -307,8 +307,13 @@ fn write_violations(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
         let violating = retracted
             .clone()
             .filter(|case| !case.retracted_violations.is_empty());
+        let added = if selection.retracts_only_imports() {
+            "imported"
+        } else {
+            "recorded"
+        };
         let text = format!(
-            "The operator retracted {} of {} as wrongly imported, and no figure above counts them. \
+            "The operator retracted {} of {} as wrongly {added}, and no figure above counts them. \
              Cases in which they showed a violation: {}.",
             counted(records, "record"),
             counted(retracted.count(), "case"),

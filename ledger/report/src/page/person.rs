@@ -247,6 +247,9 @@ fn describe_verdict(case: &Case<'_>) -> String {
 
     let terms = "the terms on which the model was approved";
     let mut answer = match case.governed() {
+        _ if case.is_retracted && !case.retracts_only_imports() => {
+            "The operator retracted it as wrongly recorded.".to_owned()
+        }
         _ if case.is_retracted => "The operator retracted it as wrongly imported.".to_owned(),
         Some(Rating::Yes) => format!("It kept to {terms}."),
         Some(Rating::AsStated) => format!("It kept to {terms}, but only as stated afterwards."),

@@ -439,7 +439,7 @@ mod tests {
             round_trip: (now(), now()),
             response: Ok(NodeStatus::default()),
         };
-        let findings = Nodes(vec![probe]).findings(&[]);
+        let findings = Nodes(vec![probe]).findings(&[], false);
         assert_eq!(findings.len(), 5);
         assert!(
             findings

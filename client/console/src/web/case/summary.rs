@@ -45,7 +45,9 @@ type CitedReason = (String, Seq);
 impl CaseSummary {
     pub(super) fn new(story: &Story, timeline: &Timeline, judgement: &Judgement) -> Self {
         let case = story.case();
-        let decisions: Vec<_> = case.records_of(RecordKind::Decision).collect();
+        let repeats = case.repeats();
+        let mut decisions: Vec<_> = case.records_of(RecordKind::Decision).collect();
+        decisions.retain(|decision| !repeats.contains_key(&decision.entry.seq));
         let calls: Vec<_> = case.actions(RecordKind::Inference).collect();
 
         let mut sentences = keep_last(decisions.iter().copied().map(describe_decision).collect());
@@ -132,10 +134,15 @@ fn describe_decision(decision: Record<'_>) -> String {
         String::new()
     };
 
+    let verb = match decision.get(field::CANDOR_UNRETURNED) {
+        Some(true) => "returned a score, and had its own label",
+        _ => "decided",
+    };
     format!(
-        "{who} decided{} on {}{}{}.{late}",
+        "{who} {verb}{} on {}{}{}{}.{late}",
         clause(" “", field::PREDICTION.raw(), "”"),
         format_time(decision.occurred()),
+        clause(", by the rule “", field::CANDOR_RULE.raw(), "”"),
         clause(", in the category ", field::CATEGORY.raw(), ""),
         clause(", with a confidence of ", field::CONFIDENCE.raw(), ""),
     )

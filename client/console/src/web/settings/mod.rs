@@ -243,7 +243,7 @@ pub(super) fn describe_role(role: Role) -> &'static str {
         Role::Evaluate => "Evaluate models",
         Role::Review => "Review decisions",
         Role::Resolve => "Resolve findings",
-        Role::Retract => "Retract imports",
+        Role::Retract => "Retract records",
         Role::LiftHold => "Lift legal holds",
         Role::Expire => "Let cases expire",
         _ => role.name(),

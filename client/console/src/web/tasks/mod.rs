@@ -23,6 +23,7 @@ mod expiry;
 mod integrity;
 pub(super) mod readiness;
 mod retention;
+mod retract;
 mod rules;
 mod runs;
 mod savings;
@@ -102,6 +103,7 @@ pub(super) fn routes() -> Router<Arc<Console>> {
         .route("/retention/rules", get(rules::page).post(rules::change))
         .route("/retention/run", post(runs::run_now))
         .route("/retention/schedule", post(runs::switch))
+        .route("/case/retract", get(retract::page).post(retract::confirm))
         .route("/case/hold", post(retention::hold_case))
         .route("/cache", get(cache::page).post(cache::page))
         .route(

@@ -15,14 +15,14 @@ const PAGES: &str = "/ /cases /case?id=a /case/evidence?id=a /case/page?id=a /fi
     /queries/holds?format=csv /dashboards/calls /sql /reports /report /integrity /cache \
     /questions /questions/holds /sheets/calls /access-request /erase /retention /retention/rules \
     /cached-answers/ab /models /model?name=m /model/document?contents=3 /readiness \
-    /search/api-key /time-zone /settings /unknown";
+    /search/api-key /time-zone /case/retract?id=a /settings /unknown";
 
 /// The forms that change something, or whose effect is recorded.
 const CHANGES: &str = "/case /fairness /access-request/answered /erase/confirm /retention \
     /retention/rules /retention/run /retention/schedule /cached-answers/revoke /savings /case/hold \
     /model/draft /model/approve /model/discard /model/document /findings /fairness/saved \
     /model/withdraw /model/countersign /settings/organisation \
-    /search/contents /search/stop";
+    /search/contents /search/stop /case/retract";
 
 const SEARCHES: &str = "/cases /search /queries/person /report /access-request /erase /cache";
 

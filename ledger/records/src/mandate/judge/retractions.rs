@@ -12,7 +12,7 @@ use crate::mandate::approvals::Approvals;
 use crate::mandate::approvals::duties::{Author, Standing};
 use crate::mandate::judgement::Answer::Yes;
 use crate::mandate::judgement::Finding;
-use crate::retraction;
+use crate::retraction::{self, Retraction};
 use crate::view::{Record, Revision};
 
 /// Returns whether a retraction has removed a violation, or one by the decider has removed any answer
@@ -29,7 +29,8 @@ pub fn rests_on_retraction(
             || own_retraction(revision, case, approvals, approvers).is_some())
 }
 
-/// Objects if the case was not governed before a retraction that no independent actor made.
+/// Objects if the case was not governed before a retraction, unless an independent actor has
+/// undone an import.
 pub(super) fn own_retraction(
     revision: Revision,
     case: &[&Entry],
@@ -46,13 +47,16 @@ pub(super) fn own_retraction(
     deciders.sort_unstable();
     deciders.dedup();
 
+    let is_live =
+        |record: Record<'_>| Retraction::of(record.entry).is_some_and(Retraction::is_live);
     let own = case
         .iter()
         .filter(|entry| retractions.contains(&entry.seq))
         .filter_map(|entry| Record::of(entry))
         .find(|record| {
-            approvals.standing(Author::of(*record), Role::Retract, &deciders)
-                != Standing::Independent
+            is_live(*record)
+                || approvals.standing(Author::of(*record), Role::Retract, &deciders)
+                    != Standing::Independent
         })?;
 
     let judgement = judge_all(revision, case, approvals, approvers, Micros(u64::MAX));
@@ -62,7 +66,10 @@ pub(super) fn own_retraction(
         .find(|finding| !finding.is_satisfied() && finding.question.is_binding())?;
 
     let actor = &own.entry.actor;
-    let reason = format!("`{actor}` retracted records that gave no yes, and is not independent");
+    let mut reason = format!("`{actor}` retracted records that gave no yes");
+    if !is_live(own) {
+        reason.push_str(", and is not independent");
+    }
     let mut finding = Finding::new(open.question, Yes, own, &[open.entry], reason);
     finding.set_as_stated();
     Some(finding)

@@ -226,10 +226,15 @@ mod tests {
             scratch: None,
             accept_retained: false,
         };
+        let location = &Location::open(folder.path().to_str().unwrap(), None, false).unwrap();
         let context = Context {
             // Merging asks no node.
             cluster: &Cluster(Source::new("http://127.0.0.1:1", None, CALL_TIMEOUT).unwrap()),
-            location: &Location::open(folder.path().to_str().unwrap(), None, false).unwrap(),
+            root: location,
+            branch: "main",
+            #[cfg(feature = "server")]
+            owner: None,
+            location,
             policy: &Policy::parse(policy).unwrap(),
             options: &options,
             progress: &|_, _| {},
