@@ -12,6 +12,7 @@ use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding, quoted};
 use candor_records::case::Case as FoldedCase;
 use candor_records::findings::Step;
+use candor_records::label::Label;
 use candor_records::mandate::{self, Approvals, Judgement, Rating, ReviewState};
 use candor_records::retraction::is_imported;
 use candor_records::review::Review;
@@ -48,6 +49,8 @@ pub(crate) struct Case<'b> {
     pub(crate) folded: FoldedCase<'b>,
     /// The revision of the report's layout.
     pub(crate) revision: Revision,
+    /// The model that the report is about, from layout 4 on.
+    model: Option<&'b str>,
     /// The time zone of the report's dates.
     pub(crate) zone: Option<&'b LocalZone>,
     /// `None` if records or approvals that bear on it are withheld.
@@ -171,10 +174,16 @@ impl<'b> Selection<'b> {
             }
         }
 
+        let model = if bundle.revision() >= Revision::V4 {
+            bundle.scope.model.as_deref()
+        } else {
+            None
+        };
         let cases = cases.into_iter().map(|(id, case)| Case {
             id,
             folded: FoldedCase::new(case.entries.iter().copied()),
             revision: bundle.revision(),
+            model,
             zone: bundle.zone(),
             ..case
         });
@@ -488,6 +497,14 @@ impl<'b> Case<'b> {
     pub(crate) fn decisions(&self) -> impl Iterator<Item = Record<'b>> {
         self.unretracted_records()
             .filter(|record| record.is_a(RecordKind::Decision))
+    }
+
+    /// Returns the result of the report's model, even if another one has decided the case since.
+    pub(crate) fn prediction(&self) -> Option<Label<'b>> {
+        let is_own =
+            |record: &Record<'_>| self.model.is_some() && record.get(field::MODEL) == self.model;
+        let own = self.decisions().filter(is_own).last();
+        own.or(self.folded.decision())?.get(field::PREDICTION)
     }
 
     /// Returns the newest decision, or else the first record.

@@ -11,6 +11,7 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::expiry::{self, CACHED, Count, ExpiryRecord, REQUESTS, Totals, VIOLATION};
 use candor_ledger::time::Micros;
 use candor_records::mandate::Rating;
+use candor_records::settings::{Section, Settings};
 use candor_records::view::Revision;
 use serde_json::{Value, json};
 
@@ -36,12 +37,21 @@ pub struct Expired {
     is_period: bool,
 }
 
-/// Returns whether an entry is under the subject of a tenant's declarations and removals.
+/// Returns whether an entry is under the subject of a tenant's declarations and removals, or shows how
+/// those count.
 pub(crate) fn is_about_expiry(entry: &Entry) -> bool {
     matches!(&entry.subject, Subject::Decision(id) if id == expiry::DECISION)
+        || Expired::separates_models(entry)
 }
 
 impl Expired {
+    /// Returns whether an entry is a setting after which a case with several models is counted under
+    /// none. Before it, the count of any model may hide a case of another.
+    #[doc(hidden)]
+    pub fn separates_models(entry: &Entry) -> bool {
+        Settings::of([entry]).version(Section::Safeguards).is_some()
+    }
+
     /// Returns the time from which declarations can bear on a scope: the start of a period's first
     /// month. No event is later than its record, so an earlier one counts only earlier months.
     pub fn declared_since(scope: &Scope) -> Micros {
@@ -71,18 +81,24 @@ impl Expired {
         };
 
         let mut declared = BTreeMap::new();
+        let mut separated_since = None;
         for entry in entries {
             match ExpiryRecord::of(entry) {
                 Some(ExpiryRecord::Declaration(declaration)) if expired.is_period => {
-                    declared.insert(entry.seq, declaration.counts);
+                    let mut counts = declaration.counts;
+                    if separated_since.is_some() && separated_since < declaration.lists.first() {
+                        counts.retain(|count| !is_of_other_model(count, scope));
+                    }
+                    declared.insert(entry.seq, counts);
                 }
                 Some(ExpiryRecord::Removal(removal)) => {
                     expired.totals = removal.totals;
                     for count in declared.remove(&removal.declaration).unwrap_or_default() {
-                        if revision < Revision::V4 || !is_of_other_model(&count, scope) {
-                            expired.add(&count, scope, &period);
-                        }
+                        expired.add(&count, scope, &period);
                     }
+                }
+                None if revision >= Revision::V4 && Self::separates_models(entry) => {
+                    separated_since.get_or_insert(entry.seq);
                 }
                 _ => {}
             }

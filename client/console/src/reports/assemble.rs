@@ -14,6 +14,7 @@ use candor_ledger::export::hidden_line;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::Name;
 use candor_ledger::rules::roles;
+use candor_ledger::rules::settings;
 use candor_ledger::tree::leaf_hash;
 use candor_records::findings::UNVERSIONED;
 use candor_report::{Bundle, Completeness, ENTRIES_MAX, Expired, ModelName, Outline, Scope, Span};
@@ -60,6 +61,10 @@ impl Assembler<'_> {
             let expiries = expiry_records(self.client, self.scope, basis.last).await?;
             wanted.extend(expiries.iter().map(|entry| entry.seq));
         }
+        if self.scope.is_period() && self.scope.model.is_some() {
+            wanted.extend(separating_setting(self.client, basis.last).await?);
+        }
+
         let mut included = BTreeSet::new();
         let mut read_cases = BTreeSet::new();
         let mut cases = self.ids.to_vec();
@@ -332,6 +337,16 @@ async fn read_trail(client: &Client, subject: &Subject) -> anyhow::Result<Option
         trail => trail.map(Some),
     };
     trail.with_context(|| format!("cannot read `{subject}`"))
+}
+
+/// Returns the entry that lets a report on one model leave out the expired cases of the others.
+async fn separating_setting(client: &Client, last: Seq) -> anyhow::Result<Option<Seq>> {
+    let trail = read_trail(client, &settings::subject()).await?;
+    let entries = trail.iter().flat_map(|trail| &trail.entries);
+    let first = entries
+        .map(|event| &event.entry)
+        .find(|entry| entry.seq <= last && Expired::separates_models(entry));
+    Ok(first.map(|entry| entry.seq))
 }
 
 /// Returns the records up to `last` that say what has expired of a scope: the newest removal, and

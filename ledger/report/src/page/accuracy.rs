@@ -20,7 +20,7 @@ pub(super) fn describe(selection: &Selection<'_>, cases: &[&Case<'_>]) -> String
 fn describe_outcomes(cases: &[&Case<'_>]) -> String {
     let pairs: Vec<_> = cases
         .iter()
-        .filter_map(|case| case.folded.prediction().zip(case.folded.truth()))
+        .filter_map(|case| case.prediction().zip(case.folded.truth()))
         .collect();
     if pairs.is_empty() {
         return "Not measured: no outcome states the true result.".to_owned();
@@ -28,10 +28,7 @@ fn describe_outcomes(cases: &[&Case<'_>]) -> String {
 
     // Results such as "approved" say nothing about true results such as "repaid".
     let known = counted(pairs.len(), "case");
-    let results: BTreeSet<_> = cases
-        .iter()
-        .filter_map(|case| case.folded.prediction())
-        .collect();
+    let results: BTreeSet<_> = cases.iter().filter_map(|case| case.prediction()).collect();
     if !pairs.iter().any(|(_, truth)| results.contains(truth)) {
         return format!(
             "Not measured: the true result is known for {known}, but has none of the values that \

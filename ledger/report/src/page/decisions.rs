@@ -41,7 +41,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
         facts.push(("The model's results", texts(field::PREDICTION.raw())));
         facts.push(("Human review", describe_reviews(&cases)));
     } else {
-        let predictions = cases.iter().filter_map(|case| case.folded.prediction());
+        let predictions = cases.iter().filter_map(|case| case.prediction());
         facts.push(("The model's results", most_frequent(predictions)));
         facts.push((
             "Human review",

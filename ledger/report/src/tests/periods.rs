@@ -712,13 +712,23 @@ fn an_expired_case_rules_out_a_yes_only_if_it_may_belong_to_the_model() {
         model: Some("scorer".to_owned()),
         ..Scope::default()
     };
-    for (model, verdict, rating) in [
-        ("other", "no", None),
-        ("Scorer", "no", Some(Rating::NotEvidenced)),
-        ("", "yes", None),
-        ("", "not_evidenced", Some(Rating::NotEvidenced)),
+    for (has_safeguards, model, verdict, rating) in [
+        (true, "other", "no", None),
+        (false, "other", "no", Some(Rating::NotEvidenced)),
+        (true, "Scorer", "no", Some(Rating::NotEvidenced)),
+        (true, "", "yes", None),
+        (true, "", "not_evidenced", Some(Rating::NotEvidenced)),
     ] {
         let mut ledger = Ledger::new();
+        if has_safeguards {
+            let setting = json!({"section": "safeguards", "revision": 1, "value": {}});
+            ledger.add(
+                "admin",
+                "decision:candor.settings",
+                "candor.setting",
+                &setting,
+            );
+        }
         let case = ledger.decide("two-models", &json!({}));
         let sample = &mut ledger.indexed.sample;
         indexed::expire(sample, &[case], model, verdict);
