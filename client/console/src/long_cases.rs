@@ -27,6 +27,10 @@ impl<T, const ENTRIES_MAX: usize> Default for LongCases<T, ENTRIES_MAX> {
 }
 
 impl<T, const ENTRIES_MAX: usize> LongCases<T, ENTRIES_MAX> {
+    pub(crate) fn get(&self, id: &str) -> Option<&T> {
+        self.by_id.get(id).map(|(value, ..)| value)
+    }
+
     /// Removes a case's value, and returns it with the case's length.
     pub(crate) fn take(&mut self, id: &str) -> Option<(T, usize)> {
         let (value, turn, len) = self.by_id.remove(id)?;

@@ -77,7 +77,11 @@ impl<'e> Case<'e> {
     /// Returns the decisions that only repeat an earlier one, each with the one that counts.
     #[doc(hidden)]
     pub fn repeats(&self) -> BTreeMap<Seq, Seq> {
-        repeats::find(self.records())
+        let first = self
+            .entries()
+            .filter_map(Record::of)
+            .take(repeats::RECORDS_MAX);
+        repeats::find(first.filter(|record| !self.retracted.contains_key(&record.entry.seq)))
     }
 
     /// Returns the records of one kind without the [copies](Self::copies), so each call once.

@@ -1,4 +1,4 @@
-//! Finds the decisions that repeat the previous one of their case, as when a program is run again.
+//! Finds the decisions that repeat their model's previous one in a case, as when a program is rerun.
 //!
 //! This decides only what is counted. A repeat is still shown, and still judged.
 
@@ -11,6 +11,9 @@ use crate::retraction::is_imported;
 use crate::review::ReviewAction;
 use crate::schema::{RecordKind, field};
 use crate::view::Record;
+
+/// Only this many of a case's records can be repeats. A longer one is a stream, such as an agent's work.
+pub const RECORDS_MAX: usize = 64;
 
 /// The fields that differ from one run to the next.
 const OF_THE_RUN: [&str; 12] = [
@@ -58,24 +61,25 @@ pub fn is_override(record: Record<'_>) -> bool {
 
 pub(crate) fn find<'e>(records: impl Iterator<Item = Record<'e>>) -> BTreeMap<Seq, Seq> {
     let mut repeats = BTreeMap::new();
-    let mut counted: Option<Record<'_>> = None;
+    let mut counted = BTreeMap::<_, Record<'_>>::new();
     for record in records {
         if is_override(record) {
-            counted = None;
+            counted.clear();
         }
         if !record.is_a(RecordKind::Decision) {
             continue;
         }
 
+        let model = (record.get(field::MODEL), record.get(field::MODEL_VERSION));
         // An import skips its own repeats, so a row that it adds differs in its time or contents.
-        if let Some(first) = counted
+        if let Some(first) = counted.get(&model)
             && !is_imported(record)
             && first.entry.actor == record.entry.actor
             && is_same(&first.body.record, &record.body.record)
         {
             repeats.insert(record.entry.seq, first.entry.seq);
         } else {
-            counted = Some(record);
+            counted.insert(model, record);
         }
     }
     repeats

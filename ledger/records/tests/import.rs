@@ -101,7 +101,7 @@ fn every_way_of_saving_a_table_gives_the_same_records() {
         .collect();
     let texts = [
         "\u{feff}sep=;\r\nExport of May;;;\r\n\r\nID;Model;Score;Note\r\na-1;m;91,5 %;très tard\r\n;;;\r\na-2;m;9.5%;\r\n".to_owned(),
-        "id\tmodel\tscore\tnote\ra-1\tm\t0,915\ttrès tard\ra-2\tm\t0,095\r".to_owned(),
+        "id\tmodel\tscore\tnote\ra-1\tm\t0,915\ttrès tard\ra-2\tm\t0,095\t\r".to_owned(),
         ",id,model,score,note\n0,a-1,m,0.915,très tard\n1,a-2,m,0.095,\n".to_owned(),
         "id,model,score,note\na-1,m,0.915,très tard\n\u{feff}model,note,score,id\nm,,0.095,a-2\n".to_owned(),
         objects.join("\n"),
@@ -581,4 +581,40 @@ fn personal_data_that_a_caller_names_is_erasable_unless_it_is_listed() {
         Value::from(fields.erasable),
         json!({"features": {"a": 1}, "userId": "u"})
     );
+}
+
+#[test]
+fn a_time_is_taken_by_a_usual_name_and_never_by_its_values_alone() {
+    let time_under = |name: &str| {
+        column(
+            &format!("id,model,{name}\na-1,m,1700000000\n"),
+            "",
+            "occurred",
+        )
+    };
+    for name in ["ts", "created", "loggedAt", "event_time", "timestamp_utc"] {
+        assert_eq!(
+            time_under(name),
+            json!(["2023-11-14T22:13:20.000000Z"]),
+            "{name}"
+        );
+    }
+    for name in ["born_at", "due_date", "start_date"] {
+        assert_eq!(time_under(name), json!([null]), "{name}");
+    }
+
+    let duration = "id,model,request_time\na-1,m,0.25\n";
+    assert_eq!(column(duration, "", "occurred"), json!([null]));
+}
+
+#[test]
+fn short_rows_totals_and_units_are_named_and_become_no_decisions() {
+    let text = "id,prediction,name,amount\n-,label,text,EUR\na-1,Total,Anna,5\na-2,Bo,7\nGrand total:,,,12\n";
+    let expected = [
+        "line 2: it is a row of units, not a decision",
+        "Total",
+        "line 4: the row has 3 cells, but the header has 4",
+        "line 5: it is a row of totals, not a decision",
+    ];
+    assert_eq!(column(text, "", "prediction"), json!(expected));
 }

@@ -236,7 +236,9 @@ impl Checker {
         if let Ok(columns) = &row.columns {
             let as_typed = row.as_typed.as_ref();
             let forms = [
-                input.mapper.map_without_log_time(columns, as_typed),
+                input
+                    .mapper
+                    .map_without_log_time(columns, as_typed, &record.subject),
                 input
                     .mapper
                     .map_without_former_aliases(columns.clone(), as_typed),

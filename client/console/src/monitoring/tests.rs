@@ -204,8 +204,9 @@ fn drift_needs_500_records_an_earlier_reference_and_too_few_missing_values_to_ma
             let common =
                 json!({"id": "d", "model": "m", "model_version": "1", "occurred": occurred});
             for (prediction, count) in [(Some("yes"), yes), (Some("no"), no), (None, missing)] {
-                let records = vec![json!({"prediction": prediction}); count];
-                ledger.add_all(&common, &records.into());
+                let records =
+                    (0..count).map(|step| json!({"prediction": prediction, "step": step}));
+                ledger.add_all(&common, &records.collect());
             }
         };
         let measure = async || {

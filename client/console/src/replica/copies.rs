@@ -33,6 +33,8 @@ pub(super) struct Copies {
     has_reports: bool,
     /// The calls of long cases, up to `next`.
     long_cases: LongCases<CopyFinder>,
+    /// The cases that can get no further repeat.
+    streams: LongCases<u64>,
 }
 
 impl Copies {
@@ -40,12 +42,13 @@ impl Copies {
     pub(super) fn apply(&mut self, snapshot: &mut Snapshot) -> anyhow::Result<()> {
         // After a failure they would be ahead of `next`.
         let mut long_cases = std::mem::take(&mut self.long_cases);
+        let mut streams = std::mem::take(&mut self.streams);
         let mut changes = BTreeMap::<u64, bool>::new();
         for part in snapshot.parts().filter(|part| part.seqs.end > self.next) {
             // A file's values are stored, so they must not depend on what this process has seen.
             let from = if part.path().is_some() { 0 } else { self.next };
             if part.outline.may_have_kind(&repeats::KINDS) {
-                let compute = || repeats::changes_by(part, from, snapshot);
+                let compute = || repeats::changes_by(part, from, snapshot, &mut streams);
                 changes.extend(part.derive("repeats", &snapshot.first.0, compute)?);
             }
             if !part.outline.may_have_kind(&KINDS) {
@@ -73,6 +76,7 @@ impl Copies {
 
         self.next = snapshot.tail.seqs.end;
         self.long_cases = long_cases;
+        self.streams = streams;
         snapshot.copies = Arc::clone(&self.seqs);
         snapshot.segments = snapshot
             .segments

@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use candor_records::case::Case;
+use candor_records::repeats::RECORDS_MAX;
 use candor_records::schema::RecordKind;
 
 use super::segment::Segment;
 use super::snapshot::{Selection, Snapshot};
+use crate::long_cases::LongCases;
 
 /// A repeat counts again once the decision before it is retracted.
 pub(super) const KINDS: [&str; 2] = [
@@ -15,10 +17,12 @@ pub(super) const KINDS: [&str; 2] = [
 ];
 
 /// Returns the decisions that a part's entries from `from` on affect. The flag is set for a repeat.
+/// `streams` has, for long cases, the last entry that can be one.
 pub(super) fn changes_by(
     part: &Segment,
     from: u64,
     snapshot: &Snapshot,
+    streams: &mut LongCases<u64>,
 ) -> anyhow::Result<Vec<(u64, bool)>> {
     let from = from.max(part.seqs.start);
     let rows = part.read(&["decision", "kind"])?;
@@ -27,8 +31,14 @@ pub(super) fn changes_by(
 
     let mut affected = BTreeSet::new();
     for (row, seq) in rows.seqs().iter().enumerate() {
-        if *seq >= from && kinds.get(row).is_some_and(|kind| KINDS.contains(&kind)) {
-            affected.extend(ids.get(row).map(str::to_owned));
+        let Some(id) = ids.get(row) else { continue };
+        let is_affected = match kinds.get(row).and_then(RecordKind::parse) {
+            Some(RecordKind::Decision) => streams.get(id).is_none_or(|last| seq <= last),
+            Some(RecordKind::ImportRetraction) => true,
+            _ => false,
+        };
+        if is_affected && *seq >= from {
+            affected.insert(id.to_owned());
         }
     }
 
@@ -45,19 +55,12 @@ pub(super) fn changes_by(
         part.seqs.end,
     )?;
 
-    // Without a retraction, nothing before the previous decision matters.
-    let mut settled = BTreeSet::new();
     for (id, seqs) in &mut cases {
-        let previous = decisions
-            .get(id)
-            .into_iter()
-            .flatten()
-            .rfind(|seq| **seq < from);
-        if let Some(previous) = previous
-            && !seqs.iter().any(|seq| snapshot.retracted.contains(*seq))
-        {
-            seqs.retain(|seq| seq >= previous);
-            settled.insert(*previous);
+        if let Some(last) = seqs.get(RECORDS_MAX - 1) {
+            streams.keep(id.clone(), *last, RECORDS_MAX);
+        }
+        if !seqs.iter().any(|seq| snapshot.retracted.contains(*seq)) {
+            seqs.truncate(RECORDS_MAX);
         }
     }
 
@@ -69,8 +72,7 @@ pub(super) fn changes_by(
         let seqs = case
             .records_of(RecordKind::Decision)
             .map(|record| record.entry.seq);
-        let open = seqs.filter(|seq| !settled.contains(&seq.0));
-        changes.extend(open.map(|seq| (seq.0, repeats.contains_key(&seq))));
+        changes.extend(seqs.map(|seq| (seq.0, repeats.contains_key(&seq))));
     }
     Ok(changes)
 }

@@ -42,7 +42,8 @@ fn add_cases(ledger: &Ledger) {
     ledger.add_all(&json!({}), &others);
     ledger.erase("early", "why");
 
-    let rates = (0..20).map(|at| json!({"prediction": if at < 5 { "yes" } else { "no" }}));
+    let rates =
+        (0..20).map(|at| json!({"prediction": if at < 5 { "yes" } else { "no" }, "step": at}));
     let common = json!({"id": "many", "model": "rates", "policy": "p", "occurred": "2024-01-01"});
     ledger.add_all(&common, &rates.collect());
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, TypeVar, cast
 
 from candor._aliases import keyword_alias
-from candor._candor import AuditTrail, Connection, Draft, Recorded, SearchPage, has_default_config
+from candor._candor import AuditTrail, Connection, Draft, Recorded, SearchPage
 from candor._columns import is_column, to_column
 from candor._decision_frame import DecisionFrame
 from candor._disabled import DisabledConnection, is_disabled
@@ -168,9 +168,7 @@ class _Base:
 
     def __setstate__(self, arguments: tuple[str | None, Path | None, float | None]) -> None:
         self._configure(arguments)
-        _, config, _ = arguments
-        is_present = has_default_config() if config is None else config.exists()
-        if is_present and self._redirection is None:
+        if self._redirection is None:
             self._open(create=False)
 
     def __repr__(self) -> str:
@@ -559,6 +557,13 @@ class Client(_Base):
         outcomes = self._connection.add(converted, attempts, sealed, deduplicate)
         self._unconfirmed.update(converted, attempts, outcomes)
         return cast("list[Recorded | CandorError]", outcomes)
+
+
+class DeferredClient(Client):
+    """The client in a model's pickle, which opens its ledger only when it is used."""
+
+    def __setstate__(self, arguments: tuple[str | None, Path | None, float | None]) -> None:
+        self._configure(arguments)
 
 
 class AsyncClient(_Base):

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NoReturn
 
+from candor._client import Client, DeferredClient
 from candor._columns import check_alignment, to_column
 from candor._decision import Content
 from candor._requests import Record
@@ -69,6 +70,15 @@ class RecordedModel:
         if callable(member) and (name != "score" or self._rule is not None):
             _refuse(name)
         return member
+
+    def __getstate__(self) -> dict[str, Any]:
+        logger = copy.copy(self.logger)
+        client = vars(logger).get("client")
+        if type(client) is Client:
+            deferred = DeferredClient.__new__(DeferredClient)
+            deferred.__setstate__(client.__getstate__())
+            vars(logger)["client"] = deferred
+        return {**vars(self), "logger": logger}
 
     def __sklearn_tags__(self) -> Any:
         return self.model.__sklearn_tags__()

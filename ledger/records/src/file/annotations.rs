@@ -6,10 +6,11 @@ const UNITS: &str = "% $ € £ bool boolean chf cm count date datetime days dd.
     float gbp hours id int integer kg km label milliseconds min minutes mm/dd/yyyy months ms name number \
     percent probability s sec seconds str string text timestamp tokens unit units usd utc years yyyy-mm-dd";
 
-/// The label alone could be a value, as in a total loss. So only figures and gaps may stand beside it.
-pub(super) fn is_totals(cells: &[String]) -> bool {
+/// The label alone could be a value, as in a total loss. So only figures may stand beside it, and it
+/// must stand below an ID or a date, or in a row with gaps.
+pub(super) fn is_totals(cells: &[String], is_below_digits: bool) -> bool {
     let mut filled = cells.iter().filter(|cell| !cell.is_empty());
-    cells.iter().any(String::is_empty)
+    (is_below_digits || cells.iter().any(String::is_empty))
         && filled.next().is_some_and(|cell| is_totals_label(cell))
         && filled.all(|cell| !cell.contains(char::is_alphabetic))
 }

@@ -70,6 +70,8 @@ pub(super) struct Table {
     header: Vec<String>,
     /// Whether the next row is the first below the header.
     is_first: bool,
+    /// Whether the first cell of the last row of data had a digit.
+    is_below_digits: bool,
 }
 
 impl Table {
@@ -77,6 +79,7 @@ impl Table {
         Self {
             header,
             is_first: true,
+            is_below_digits: false,
         }
     }
 
@@ -103,9 +106,12 @@ impl Table {
 
         let columns = if std::mem::take(&mut self.is_first) && is_units(&cells) {
             Err("it is a row of units, not a decision".to_owned())
-        } else if is_totals(&cells) {
+        } else if is_totals(&cells, self.is_below_digits) {
             Err("it is a row of totals, not a decision".to_owned())
         } else {
+            self.is_below_digits = cells
+                .first()
+                .is_some_and(|cell| cell.contains(char::is_numeric));
             self.name_cells(cells, has_positions)
         };
         Some(Row {

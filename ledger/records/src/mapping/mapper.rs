@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use jiff::tz::TimeZone;
 use serde_json::Value;
@@ -274,12 +275,17 @@ impl Mapper {
         &self,
         columns: &Columns,
         as_typed: Option<&Columns>,
+        subject: &Subject,
     ) -> Option<MappedRecord> {
         self.log_time_column()?;
         let row = self
-            .map_with_former_aliases(columns.clone(), as_typed, None)
+            .map_with_former_aliases(columns.clone(), as_typed, Some(1))
             .ok()?;
-        row.records.into_iter().next()
+        let mut record = row.records.into_iter().next()?;
+        if self.generates_ids() {
+            record.subject.clone_from(subject);
+        }
+        Some(record)
     }
 
     fn map_row(
@@ -289,7 +295,7 @@ impl Mapper {
         number: Option<u64>,
     ) -> Result<MappedRow, String> {
         let mut row = self.map_with_former_aliases(columns, as_typed, number)?;
-        self.fill_log_time(&mut row);
+        self.fill_log_time(&mut row)?;
         Ok(row)
     }
 

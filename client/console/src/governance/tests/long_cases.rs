@@ -147,6 +147,7 @@ async fn compare(ledger: &Ledger, snapshot: &Snapshot, summaries: &mut Summaries
         let judgement = judge.judge_case(&case, judge.as_of).unwrap();
         tally.add(Summary::from_judgement(&judgement));
         copies.extend(case.copies().keys().map(|seq| seq.0));
+        copies.extend(case.repeats().keys().map(|seq| seq.0));
 
         let whole = CaseResults::new(&case, &judge.models.approvals, Some(&judgement));
         for change in whole.changes_since(CaseResults::default(), &id) {

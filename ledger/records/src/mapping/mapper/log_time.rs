@@ -62,12 +62,12 @@ pub(super) fn is_log_time(column: &str) -> bool {
 }
 
 impl Mapper {
-    pub(super) fn fill_log_time(&self, row: &mut MappedRow) {
+    pub(super) fn fill_log_time(&self, row: &mut MappedRow) -> Result<(), String> {
         let Some(column) = self.log_time_column() else {
-            return;
+            return Ok(());
         };
         let Some(record) = row.records.first_mut() else {
-            return;
+            return Ok(());
         };
         let name = escaped(column);
         let undated =
@@ -78,10 +78,11 @@ impl Mapper {
             .iter_mut()
             .find(|source| source.column.as_deref() == Some(column));
         let Some(source) = source else {
-            return row.notes.push(undated("is empty"));
+            row.notes.push(undated("is empty"));
+            return Ok(());
         };
         let Some(value) = record.fields.erasable.get(&source.field) else {
-            return;
+            return Ok(());
         };
         let converted = match convert(
             &FieldType::Time,
@@ -89,7 +90,12 @@ impl Mapper {
             &self.column_format("occurred", column),
         ) {
             Ok(converted) => converted,
-            Err(error) => return row.notes.push(undated(&error)),
+            // Earlier releases took such a row without asking.
+            Err(error) if self.may_be_written_for_0_1() => {
+                row.notes.push(undated(&error));
+                return Ok(());
+            }
+            Err(error) => return Err(format!("column `{name}` {error}")),
         };
 
         record.fields.erasable.remove(&source.field);
@@ -102,5 +108,6 @@ impl Mapper {
         if converted.is_assumed {
             row.notes.extend(assumption_note(self, "occurred", column));
         }
+        Ok(())
     }
 }

@@ -366,10 +366,6 @@ impl SampleRow<'_> {
         if !self.lacks("occurred") || !self.is_left_to_column_names("occurred") {
             return None;
         }
-        // Under generated IDs, rows that 0.3.0 took without asking would not be recognised again.
-        if mapper.generates_ids() && self.time_ambiguity().is_none() {
-            return None;
-        }
 
         let has_date = |value: &Value| {
             is_time("ts", value, &mapper.clock) && !value.as_str().is_some_and(is_time_of_day)
