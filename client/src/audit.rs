@@ -315,7 +315,7 @@ impl Client {
                     code: ErrorCode::UnknownFingerprint.as_str().to_owned(),
                     message: format!("no fingerprint begins with `{prefix}`"),
                     field: Some("prefix".to_owned()),
-                    endpoint: channel.uri,
+                    endpoint: channel.shown_uri(),
                 })),
                 [only] if !response.more => Ok(*only),
                 _ => Err(VerificationError::Final(Error::Ambiguous {

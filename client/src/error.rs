@@ -120,7 +120,10 @@ pub enum Error {
         successor: Option<String>,
     },
     /// A node rejected the request before it became an entry.
-    #[error("the ledger rejected the request with `{code}`: {message}")]
+    #[error(
+        "{} rejected the request with `{code}`: {message}",
+        describe_node(endpoint)
+    )]
     Rejected {
         /// The stable error code, even if this version does not know it, or else the gRPC status.
         code: String,
@@ -128,7 +131,7 @@ pub enum Error {
         message: String,
         /// The invalid field, if any.
         field: Option<String>,
-        /// The node that rejected the request.
+        /// The node that rejected the request. It is empty for a ledger's directory.
         endpoint: String,
     },
     /// No endpoint returned a checkpoint that is recent enough and at least as large as one already
@@ -302,5 +305,12 @@ impl From<Unproven> for VerificationError {
 impl From<Error> for VerificationError {
     fn from(error: Error) -> Self {
         Self::Final(error)
+    }
+}
+
+fn describe_node(endpoint: &str) -> String {
+    match endpoint {
+        "" => "the ledger".to_owned(),
+        _ => format!("`{endpoint}`"),
     }
 }

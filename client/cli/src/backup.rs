@@ -191,7 +191,7 @@ pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode>
     match command {
         Command::Create(args) => block_on(Box::pin(create(args, output))),
         #[cfg(feature = "server")]
-        Command::Key { directory } => crate::restore::create_key(directory, output),
+        Command::Key { directory } => create_key(directory, output),
         Command::List { backup, branch } => block_on(list(backup, branch.as_deref(), output)),
         Command::Probe(args) => block_on(probe(args, output)),
         Command::Verify(args) => block_on(Box::pin(verify(args, output))),
@@ -441,4 +441,19 @@ pub(crate) fn describe_missing_outputs(missing: u64) -> String {
         1 => "\n1 output is missing: no node had it".to_owned(),
         count => format!("\n{count} outputs are missing: no node had them"),
     }
+}
+
+/// Runs `candor backup key`.
+#[cfg(feature = "server")]
+fn create_key(directory: &std::path::Path, output: Output) -> anyhow::Result<ExitCode> {
+    let file = candor_local::serve::create_recovery_key(directory)?;
+    // Its server stores the keys, or says that it could not.
+    crate::common::local_ledger::open_beside(&directory.join("client.toml"))?;
+
+    output.print(json!({ "file": file }), || {
+        format!(
+            "wrote `{}`: move it off this machine, because no restore works without it",
+            file.display()
+        )
+    })
 }

@@ -1,6 +1,6 @@
-//! `candor restore` and `candor backup key`: a ledger's directory from its backup and one key.
+//! `candor restore`: a ledger's directory from its backup and one key.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
@@ -10,7 +10,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::backup::{describe_missing_outputs, format_time, progress_callback};
-use crate::common::local_ledger;
+
 use crate::common::output::{Count, Lines, Output};
 use crate::common::session::{block_on, read_text};
 
@@ -36,7 +36,7 @@ pub(crate) struct Arguments {
     /// The branch to restore, from `candor backup list`. Default: the one that was last in use.
     #[arg(long, value_name = "NAME")]
     branch: Option<String>,
-    /// Restore for practice. The copy says so, and writes nothing to the backup or to witnesses.
+    /// Restore for practice. The copy writes nothing to the backup or to witnesses.
     #[arg(long)]
     drill: bool,
 }
@@ -113,18 +113,4 @@ fn describe(options: &RestoreOptions, restored: &Restored) -> String {
         text.push(format_args!("\n{branches}"));
     }
     text.into_text()
-}
-
-/// Runs `candor backup key`.
-pub(crate) fn create_key(directory: &Path, output: Output) -> anyhow::Result<ExitCode> {
-    let file = serve::create_recovery_key(directory)?;
-    // Its server stores the keys, or says that it could not.
-    local_ledger::open_beside(&directory.join("client.toml"))?;
-
-    output.print(json!({ "file": file }), || {
-        format!(
-            "wrote `{}`: move it off this machine, because no restore works without it",
-            file.display()
-        )
-    })
 }

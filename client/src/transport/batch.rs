@@ -163,7 +163,10 @@ impl Inner {
                 } else {
                     Some(error.field.clone())
                 },
-                endpoint: endpoint.to_owned(),
+                endpoint: match self.env.local_ledger() {
+                    Some(_) => String::new(),
+                    None => endpoint.to_owned(),
+                },
             }),
         }
     }

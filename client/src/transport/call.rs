@@ -350,7 +350,7 @@ impl<'a> Attempts<'a> {
                     return Err(self.give_up());
                 }
 
-                let endpoint = channel.uri.clone();
+                let endpoint = channel.shown_uri();
                 Err(Error::Rejected {
                     code: name,
                     message,

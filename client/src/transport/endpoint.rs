@@ -309,6 +309,14 @@ impl NodeChannel {
         }
     }
 
+    /// Returns the address for an [`Error::Rejected`].
+    pub(crate) fn shown_uri(&self) -> String {
+        if self.is_local {
+            return String::new();
+        }
+        self.uri.clone()
+    }
+
     fn to_error(&self, status: &Status) -> Error {
         let details = status.get_error_details();
         match details.error_info() {
@@ -316,7 +324,7 @@ impl NodeChannel {
                 code: info.reason.clone(),
                 message: status.message().to_owned(),
                 field: invalid_field(&details),
-                endpoint: self.uri.clone(),
+                endpoint: self.shown_uri(),
             },
             None => Error::Unavailable {
                 last: format!("`{}`: {}", self.uri, describe_status(status, &self.uri)),

@@ -13,6 +13,7 @@ use candor_ledger::rules;
 use tokio::sync::oneshot;
 
 use super::members::{Cluster, NewMember, peer, unknown_node_error};
+use super::new_member::Joining;
 use crate::commit::markers::MarkerRequest;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
@@ -24,13 +25,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// How long the call that adds a node waits for it to catch up, as it does with a small ledger.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// A learner whose entry waits until it has caught up.
-#[derive(Clone)]
-pub(crate) struct Joining {
-    actor: String,
-    member: NewMember,
-}
 
 impl<E: Env> Cluster<E> {
     /// Adds a node as a learner. Returns its entry, unless that exists already or has to wait for

@@ -24,6 +24,7 @@ use crate::cluster::genesis::StoredGenesis;
 use crate::cluster::invitation::Invitation;
 use crate::cluster::keys::store::KeyStore;
 use crate::cluster::keys::{COSIGNER_KEY_PATH, Keys, LOG_KEY_PATH};
+pub use crate::cluster::new_member::NewMember;
 use crate::cluster::peers::{HandshakeState, Peers, Settled, address_text, addresses};
 use crate::commit::applied::Replica;
 use crate::commit::apply::LedgerMachine;
@@ -103,19 +104,6 @@ pub struct RaftLog<D: Disk> {
     pub shelf: SnapshotRegistry,
     /// Sends requests to the marker lane.
     pub markers: mpsc::Sender<MarkerRequest>,
-}
-
-/// A member as an operator specifies it.
-#[derive(Clone, Debug)]
-pub struct NewMember {
-    /// The node ID.
-    pub node: NodeId,
-    /// `host:port` for peers.
-    pub peer_address: String,
-    /// `host:port` for clients.
-    pub client_address: String,
-    /// Its raw Ed25519 cosigner key.
-    pub cosigner: [u8; 32],
 }
 
 impl<E: Env> Cluster<E> {

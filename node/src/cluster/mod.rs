@@ -14,6 +14,7 @@ mod joining;
 pub mod keys;
 pub mod members;
 pub mod monitors;
+mod new_member;
 pub mod peers;
 pub mod redo;
 mod redundant_copy;

@@ -8,15 +8,14 @@ use std::time::Duration;
 
 use candor_ledger::expiry::Stub;
 use candor_ledger::ids::{Seq, TreeSize};
-use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::members::Cluster;
 use crate::cluster::peers::{FETCH_TIMEOUT, Source};
 use crate::cluster::restore::DRILL_FILE;
+use crate::cluster::snapshot::erased::rewrite_markers;
 use crate::cluster::snapshot::incoming;
 use crate::commit::manifest::{self, Manifest};
-use crate::commit::markers::MarkerRequest;
 use crate::data::store::{ArchiveError, LedgerReader, Mover, PendingFile, StoreError};
 use crate::data::wal::EXIT_DISK;
 use crate::env::{Disk, Env};
@@ -152,16 +151,6 @@ async fn release<E: Env>(cluster: &Cluster<E>) {
                 tracing::error!(problem = %error, "cannot release an expiry");
             }
         }
-    }
-}
-
-/// Brings the older marker up to the newer one, for which an idle cluster takes a minute.
-pub(super) async fn rewrite_markers<E: Env>(cluster: &Cluster<E>) {
-    // Without a reply, the node is stopping or has postponed its markers.
-    let (reply, written) = oneshot::channel();
-    let request = MarkerRequest::Again { reply };
-    if cluster.log.markers.send(request).await.is_ok() {
-        let _ = written.await;
     }
 }
 

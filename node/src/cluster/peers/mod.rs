@@ -33,8 +33,8 @@ use crate::cluster::identity::{
     BOOT_IDS_MAX, Identity, IdentityError, KnownPeers, LogMark, PeerRefused, RANDOM_ID_LEN,
     SeenBoots,
 };
-use crate::cluster::joining::Joining;
 use crate::cluster::keys::store::KeyStore;
+use crate::cluster::new_member::Joining;
 use crate::commit::consensus::{Status, last_on_disk};
 use crate::data::position::LogPos;
 use crate::data::wal::Wal;

@@ -3,8 +3,10 @@
 //! The commands that carried the values are still in the log. So the log switches to a new segment,
 //! and the old segments are purged as soon as a snapshot allows it, regardless of the log's size.
 
+use tokio::sync::oneshot;
+
 use crate::cluster::members::Cluster;
-use crate::cluster::rewriter::rewrite_markers;
+use crate::commit::markers::MarkerRequest;
 use crate::data::store::ERASED;
 use crate::env::gate::WriteGate;
 use crate::env::{Disk, Env};
@@ -66,5 +68,15 @@ impl ErasurePurge {
             cluster.proposer.queue_seal();
         }
         Ok(())
+    }
+}
+
+/// Brings the older marker up to the newer one, for which an idle cluster takes a minute.
+pub(in crate::cluster) async fn rewrite_markers<E: Env>(cluster: &Cluster<E>) {
+    // Without a reply, the node is stopping or has postponed its markers.
+    let (reply, written) = oneshot::channel();
+    let request = MarkerRequest::Again { reply };
+    if cluster.log.markers.send(request).await.is_ok() {
+        let _ = written.await;
     }
 }

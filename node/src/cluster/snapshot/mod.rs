@@ -19,7 +19,7 @@
 //! can have pruned it, the receiver applies that command too, and pruning removes a checkpoint
 //! regardless of whether the others are present.
 
-mod erased;
+pub(super) mod erased;
 pub mod fetch;
 pub mod incoming;
 pub mod install;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::cluster::members::Cluster;
-use crate::cluster::rewriter::rewrite_markers;
+use crate::cluster::snapshot::erased::rewrite_markers;
 use crate::cluster::snapshot::erased::{self, ErasurePurge};
 use crate::commit::manifest::FILE;
 use crate::config::RaftSection;

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use candor_client::LedgerDirectory;
 use candor_services::backup::{self as stored, Location};
+use tokio::time::{Instant, sleep};
 
 use super::report::{Check, Finding, Status};
 use super::{Installation, age, backup, format_roughly};
 
 /// A continuous backup has a record within seconds.
 const LAG_MAX: Duration = Duration::from_mins(1);
+const RETRY_WAIT: Duration = Duration::from_secs(4);
 const GUIDE: &str = "see docs/guides/restore.md";
 
 /// A ledger's directory.
@@ -26,9 +28,7 @@ impl Directory {
         &self,
         installation: &Installation<'_>,
     ) -> anyhow::Result<Vec<Finding>> {
-        if let Ok(problem) =
-            std::fs::read_to_string(self.path.join(LedgerDirectory::BACKUP_PROBLEM))
-        {
+        if let Some(problem) = self.lasting_problem().await {
             return Ok(vec![
                 Check::Backup.failed(format!("the backup on this machine: {problem}"), GUIDE),
             ]);
@@ -71,6 +71,16 @@ impl Directory {
             ));
         }
         Ok(findings)
+    }
+
+    /// The server that this command has started is just trying again.
+    async fn lasting_problem(&self) -> Option<String> {
+        let file = self.path.join(LedgerDirectory::BACKUP_PROBLEM);
+        let started = Instant::now();
+        while file.exists() && started.elapsed() < RETRY_WAIT {
+            sleep(Duration::from_millis(100)).await;
+        }
+        std::fs::read_to_string(file).ok()
     }
 
     async fn compare(

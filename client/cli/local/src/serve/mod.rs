@@ -94,6 +94,7 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
     let gateway = read_settings()?;
     gateway::check_address(gateway.listen)?;
     gateway::list_for_doctor(&gateway)?;
+    let has_routes = !gateway.routes.is_empty();
 
     let services = async |node: &Node| {
         let destination = backup::destination(backup)?;
@@ -142,7 +143,13 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
         };
         with_anchor(node, destination, Mode::Foreground, serving).await
     };
-    Box::pin(node::run_during(services)).await
+    Box::pin(node::run_during(services)).await?;
+
+    // It may have run only to set up the backup, and no application then misses its gateway.
+    if !has_routes {
+        drop(std::fs::remove_file(candor_admin::service_list::FILE));
+    }
+    Ok(())
 }
 
 /// The owner of an existing backup has chosen its place for a backup without keys.

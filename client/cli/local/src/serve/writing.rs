@@ -56,8 +56,8 @@ pub(super) async fn decide(node: &Node) -> anyhow::Result<()> {
 
     if is_copy() {
         warn(
-            "this directory was copied or moved, and is now written to. Never use the original \
-             again: an auditor cannot tell two histories from a forgery",
+            "this directory was copied or moved, and is now written to. Delete either it or the \
+             original: an auditor cannot tell two histories from a forgery",
         );
     }
     let id = serde_json::to_vec(&DirectoryId::of(Path::new("."))?)?;

@@ -15,8 +15,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::config::{self, Config};
-use super::directory::DirectoryBackup;
 use crate::backup::continuous::{self, Settings, State, Step};
+use crate::backup::keys::Owner;
 use crate::backup::{Options, Retention};
 
 type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
@@ -38,7 +38,8 @@ impl Backup {
     pub(super) fn start(
         config: &Config,
         backup: &config::Backup,
-        directory: Option<&DirectoryBackup>,
+        resumes: bool,
+        owner: Option<Arc<Owner>>,
     ) -> anyhow::Result<Self> {
         let in_state = || config.state.join("scratch");
         let scratch = backup.scratch.clone().unwrap_or_else(in_state);
@@ -53,8 +54,8 @@ impl Backup {
             client: backup.client.as_ref().unwrap_or(&config.client).clone(),
             interval: backup.interval,
             generation_interval: backup.generation_interval,
-            resumes: directory.is_some_and(|directory| directory.resumes),
-            owner: directory.map(|directory| Arc::clone(&directory.owner)),
+            resumes,
+            owner,
             last_generation_wanted: Arc::clone(&last_generation_wanted),
             copy_wanted: Arc::clone(&copy_wanted),
             options: Options {

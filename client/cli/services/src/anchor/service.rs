@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use candor_client::Client;
@@ -117,8 +118,7 @@ async fn run(
         directory.configure(&mut config);
     }
 
-    let start_backup = |backup| Backup::start(&config, backup, directory);
-    let backup = config.backup.as_ref().map(start_backup).transpose()?;
+    let backup = start_backup(&config, directory)?;
     let last_run = index.as_ref().map(IndexTask::last_run);
     let tasks = build_tasks(
         &config,
@@ -267,4 +267,14 @@ fn lock(state: &Path) -> anyhow::Result<File> {
         .with_context(|| {
             format!("another `candor anchor` uses `{name}`: stop it, or choose another `state`")
         })
+}
+
+fn start_backup(
+    config: &Config,
+    directory: Option<&DirectoryBackup>,
+) -> anyhow::Result<Option<Backup>> {
+    let resumes = directory.is_some_and(|directory| directory.resumes);
+    let owner = directory.map(|directory| Arc::clone(&directory.owner));
+    let start = |backup| Backup::start(config, backup, resumes, owner);
+    config.backup.as_ref().map(start).transpose()
 }

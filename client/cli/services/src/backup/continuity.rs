@@ -8,7 +8,6 @@ use candor_ledger::ids::Seq;
 use candor_ledger::note::Note;
 use candor_ledger::time::Micros;
 
-use super::branches::writer::OwnBranch;
 use super::checkpoints::ParsedCheckpoint;
 use super::damage::{DamagedFile, catch_damage};
 use super::history::{History, is_change};
@@ -28,28 +27,6 @@ pub(super) enum OtherHistory {
     Diverged(String),
     #[error("this cluster is a drill, and cannot write to the backup in `{0}`: use a new location")]
     Drill(String),
-}
-
-/// Returns whether the cluster has the last entry of the backup, or `None` if the backup does not
-/// show which that is. No signature is checked.
-pub async fn is_continued(location: &Location, cluster: &Source) -> anyhow::Result<Option<bool>> {
-    let location = &match own_branch(location, cluster).await {
-        Err(error) if error.is::<OtherHistory>() => return Ok(Some(false)),
-        branch => branch?,
-    };
-
-    let manifest = ManifestState::find(&location.storage).await?.manifest;
-    let ends = ends_of(location, &manifest.unwrap_or_default()).await?;
-    if ends.is_empty() {
-        return Ok(None);
-    }
-    Ok(Some(has_last_entries(cluster, &ends).await?))
-}
-
-/// Opens the branch of a cluster's own history.
-#[doc(hidden)]
-pub async fn own_branch(root: &Location, cluster: &Source) -> anyhow::Result<Location> {
-    OwnBranch::find(root, cluster).await?.open(root, false)
 }
 
 /// Returns whether a branch has all `size` entries of a cluster, and goes on after them.

@@ -44,9 +44,10 @@ mod surviving;
 mod tail;
 mod verify;
 
+pub use branches::writer::{is_continued, own_branch};
 #[doc(hidden)]
 pub use branches::{Branch, Branches};
-pub use continuity::{is_ahead, is_continued, oldest_missing, own_branch};
+pub use continuity::{is_ahead, oldest_missing};
 pub use create::{Created, Options, create};
 #[doc(hidden)]
 pub use directory::DirectoryId;

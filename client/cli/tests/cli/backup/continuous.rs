@@ -234,8 +234,7 @@ async fn a_feed_continues_a_backup_lost_contents_say_so_and_a_drill_cannot_write
 async fn a_rehearsal_without_the_flag_gets_a_branch_and_cannot_harm_the_real_backup() {
     let mut cluster = start_for_anchor().await;
     let root = &cluster.root().to_owned();
-    add(root, "early");
-    write(&cluster.client("service-a").unwrap(), 0..1).await;
+    write(&cluster.client("service-a").unwrap(), 0..2).await;
     run(root, CREATE);
 
     let node = cluster.create_node().unwrap();
@@ -268,13 +267,15 @@ async fn a_rehearsal_without_the_flag_gets_a_branch_and_cannot_harm_the_real_bac
     assert!(!is_on_disk(&root.join("copy"), &output(0)));
 
     // What the rehearsal erases stays in the real one.
-    client_of(&cluster, node);
+    let subject = client_of(&cluster, node)
+        .fingerprint(&super::fields(1))
+        .unwrap();
     run(
         root,
-        "erase early --reason practice --approver officer --config new.toml",
+        &format!("erase {subject} --reason practice --approver officer --config new.toml"),
     );
     run(root, rehearse);
-    assert!(is_on_disk(&root.join("copy/values"), "secret of early"));
+    assert!(is_on_disk(&root.join("copy/values"), &output(1)));
 
     cluster.create_node().unwrap();
     let restored = run(root, &restore.replace("node-2", "node-3"));

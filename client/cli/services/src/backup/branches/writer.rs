@@ -95,3 +95,25 @@ impl OwnBranch {
 fn origin(checkpoint: &ParsedCheckpoint) -> Option<&[u8]> {
     checkpoint.note.split(|byte| *byte == b'\n').next()
 }
+
+/// Opens the branch of a cluster's own history.
+#[doc(hidden)]
+pub async fn own_branch(root: &Location, cluster: &Source) -> anyhow::Result<Location> {
+    OwnBranch::find(root, cluster).await?.open(root, false)
+}
+
+/// Returns whether the cluster has the last entry of the backup, or `None` if the backup does not
+/// show which that is. No signature is checked.
+pub async fn is_continued(location: &Location, cluster: &Source) -> anyhow::Result<Option<bool>> {
+    let location = &match own_branch(location, cluster).await {
+        Err(error) if error.is::<OtherHistory>() => return Ok(Some(false)),
+        branch => branch?,
+    };
+
+    let manifest = ManifestState::find(&location.storage).await?.manifest;
+    let ends = ends_of(location, &manifest.unwrap_or_default()).await?;
+    if ends.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(has_last_entries(cluster, &ends).await?))
+}
