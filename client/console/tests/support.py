@@ -21,6 +21,7 @@ import unittest
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 from playwright.sync_api import BrowserContext, Locator, Page, sync_playwright
 
@@ -170,3 +171,10 @@ class BrowserTest(unittest.TestCase):
                 found = page.evaluate("async o => (await axe.run(o)).violations", options)
                 found = [(one["id"], [node["html"] for node in one["nodes"]]) for one in found]
                 self.assertEqual(found, [])
+
+
+def use_directories(test):
+    """Lets `candor.open` find its program, and hides the suite's own cluster."""
+    path = os.path.dirname(CANDOR) + os.pathsep + os.environ["PATH"]
+    test.enterContext(mock.patch.dict(os.environ, PATH=path))
+    os.environ.pop("CANDOR_CONFIG", None)

@@ -21,7 +21,7 @@ from pathlib import Path
 from unittest import mock
 
 import candor
-from support import CANDOR, CONSOLE, free_port, wait_for
+from support import CANDOR, CONSOLE, free_port, use_directories, wait_for
 
 SEEDS = os.environ.get("AGEING_SEEDS", "1").split()
 BUCKET_SEEDS = os.environ.get("AGEING_BUCKET_SEEDS", "").split()
@@ -281,6 +281,7 @@ class Ageing(unittest.TestCase):
         life.grow()
 
     def test_a_ledger_keeps_what_it_must_and_nothing_else_until_it_grows(self):
+        use_directories(self)
         for seed in SEEDS + BUCKET_SEEDS:
             with self.subTest(seed=seed), contextlib.ExitStack() as cleanup:
                 self.live(Life(self, int(seed), cleanup, in_bucket=seed in BUCKET_SEEDS))

@@ -19,7 +19,7 @@ from sklearn.inspection import permutation_importance
 from sklearn.linear_model import LogisticRegression
 from sklearn.metrics import get_scorer
 from sklearn.model_selection import cross_val_score
-from support import CANDOR, CONSOLE
+from support import CANDOR, CONSOLE, use_directories
 
 VALUES = np.random.default_rng(1).normal(size=(40, 3))
 X = pd.DataFrame(VALUES[:, :2], columns=["income", "debt"])
@@ -50,6 +50,7 @@ def test_declines(candor_client):
 
 class Lender(unittest.TestCase):
     def setUp(self):
+        use_directories(self)
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.enterContext(warnings.catch_warnings())
         warnings.simplefilter("error", candor.CandorWarning)
