@@ -271,7 +271,8 @@ class Complaint(BrowserTest):
 
         findings = page.locator("a[href^='/finding?']")
         wait_until(lambda: page.goto(f"{self.url}/findings") and findings.count())
-        [finding] = findings.all()
+        self.assertEqual(findings.count(), 1, text(page))
+        finding = findings.first
         page = self.open(finding.get_attribute("href"))
         self.assertIn(case, text(page))
         self.assertRegex(text(page), "issue_refund.* which the mandate does not allow")
