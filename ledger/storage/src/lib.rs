@@ -25,6 +25,9 @@ pub mod index;
 mod remote;
 #[cfg(feature = "objects")]
 mod storage;
+#[cfg(unix)]
+#[doc(hidden)]
+pub mod volume;
 #[cfg(feature = "wrapping")]
 pub mod wrapping;
 

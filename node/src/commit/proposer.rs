@@ -473,7 +473,13 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
     /// Returns whether the disk has room only for what [`may_use_reserve`].
     fn is_in_reserve(&self) -> bool {
         let storage = *self.inputs.readiness.storage.borrow();
-        storage.room == DiskSpace::Low && storage.pace < DiskSpeed::Stalled
+        // A directory has no other node to erase for it, and keeps space of its own for a start.
+        let lowest = if self.env.gate().is_some() {
+            DiskSpace::Exhausted
+        } else {
+            DiskSpace::Low
+        };
+        (DiskSpace::Low..=lowest).contains(&storage.room) && storage.pace < DiskSpeed::Stalled
     }
 
     /// Returns the reason why commands cannot be timestamped. The clock is blamed only if a

@@ -32,8 +32,8 @@ impl WriteGate {
         self.change(&State::Resting, State::Woken);
     }
 
-    /// Waits until the node has asked.
-    pub async fn asked(&self) {
+    /// Waits until the node wants to write.
+    pub async fn wait_until_woken(&self) {
         self.wait_for(|state| *state >= State::Asking).await;
     }
 

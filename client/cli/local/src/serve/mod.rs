@@ -33,6 +33,7 @@ pub use self::{
 use crate::dev::programs;
 
 mod backup;
+mod ballast;
 mod configs;
 mod console;
 mod credentials;
@@ -176,6 +177,7 @@ fn prepare(directory: &Arc<LedgerDirectory>) -> anyhow::Result<()> {
         !Path::new(layout::RESTORING).exists(),
         "its restore is not complete: run `candor restore` again"
     );
+    ballast::adjust()?;
     credentials::create_missing()?;
     // The directory itself may be a mount that others can enter.
     candor_storage::file::create_private_directory(Path::new(layout::DATA))?;

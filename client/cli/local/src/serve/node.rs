@@ -20,6 +20,7 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
+use super::ballast;
 use super::{defaults, layout};
 use crate::bootstrap::bootstrap_with;
 use crate::provision::register_key;
@@ -71,13 +72,14 @@ pub(super) async fn run_during(
     let outcome = tokio::select! {
         outcome = work => outcome,
         ended = &mut node => {
-            ended??;
+            ended?.map_err(|error| ballast::explain(error.into()))?;
             bail!("the node stopped unexpectedly")
         }
     };
 
     drop(stop);
-    node.await??;
+    node.await?
+        .map_err(|error| ballast::explain(error.into()))?;
     outcome
 }
 

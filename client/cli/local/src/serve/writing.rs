@@ -42,7 +42,7 @@ pub(super) async fn decide(node: &Node) -> anyhow::Result<()> {
         return Ok(());
     }
 
-    node.gate.asked().await;
+    node.gate.wait_until_woken().await;
     // A backup that cannot be reached is reported when it cannot be written either.
     if !node.gate.is_open()
         && let Ok(Ok(Some(location))) = timeout(COMPARE_TIMEOUT, backup_ahead(node)).await
