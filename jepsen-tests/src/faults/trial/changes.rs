@@ -38,6 +38,8 @@ pub(super) struct Changes {
     pending: Vec<(Change, u64)>,
     /// The node that joined and may leave again.
     guest: Option<u64>,
+    /// The change that was last tried, and its result.
+    pub(super) last_attempt: Arc<Mutex<String>>,
     _task: JoinSet<()>,
 }
 
@@ -48,12 +50,18 @@ impl Changes {
         let endpoints = Endpoints::default();
 
         let mut task = JoinSet::new();
-        task.spawn(work(Arc::clone(&membership), Arc::clone(&endpoints)));
+        let last_attempt = Arc::default();
+        task.spawn(work(
+            Arc::clone(&membership),
+            Arc::clone(&endpoints),
+            Arc::clone(&last_attempt),
+        ));
         Self {
             membership,
             endpoints,
             pending: Vec::new(),
             guest: None,
+            last_attempt,
             _task: task,
         }
     }
@@ -141,7 +149,7 @@ impl Change {
     }
 }
 
-async fn work(membership: Arc<Membership>, endpoints: Endpoints) {
+async fn work(membership: Arc<Membership>, endpoints: Endpoints, last_attempt: Arc<Mutex<String>>) {
     let operator = |node: u64| {
         let endpoints = endpoints.lock();
         let (uri, token) = endpoints.get(&node).context("unknown node")?;
@@ -151,7 +159,11 @@ async fn work(membership: Arc<Membership>, endpoints: Endpoints) {
     loop {
         if let Some(change) = membership.next() {
             // The next attempt picks up wherever a failed one stopped.
-            let _ = execute_change(&membership, change, operator).await;
+            let result = execute_change(&membership, change, operator).await;
+            *last_attempt.lock() = format!(
+                "{change:?}: {:?}",
+                result.map_err(|error| error.to_string())
+            );
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }

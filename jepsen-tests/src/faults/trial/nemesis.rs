@@ -98,10 +98,10 @@ impl Nemesis<'_> {
 
             ensure!(
                 Instant::now() < until,
-                "faults did not end: {:?}, {:?}; membership change pending: {}",
+                "faults did not end: {:?}, {:?}; last membership change: {}",
                 self.deferred,
                 self.active,
-                self.changes.is_busy()
+                self.changes.last_attempt.lock()
             );
             self.poll().await?;
             tokio::time::sleep(POLL_INTERVAL).await;
