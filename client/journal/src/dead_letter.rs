@@ -67,14 +67,14 @@ pub struct DeadLetterContent {
 impl DeadLetter {
     pub(crate) fn new(record: &PendingRecord, mut reason: String, received: Micros) -> Self {
         let content = |(role, media_type, encoded): &(String, String, String)| {
-            let bytes = STANDARD.decode(encoded).ok();
+            let bytes = crate::content::decode(encoded);
             let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
             DeadLetterContent {
                 role: role.clone(),
                 media_type: media_type.clone(),
                 base64: match text {
                     Some(_) => None,
-                    None => Some(encoded.clone()),
+                    None => Some(crate::content::to_plain(encoded)),
                 },
                 text,
             }

@@ -8,6 +8,7 @@ use candor_ledger::time::Micros;
 use candor_records::json::Exact;
 use serde_json::{Map, Value};
 
+use crate::content;
 use crate::record::{PendingRecord, checked_subject, decode_contents};
 
 /// The records that are pending under one sequence number.
@@ -109,7 +110,13 @@ impl JournaledRecord {
             fields,
             contents: decode_contents(&self.contents)?,
         };
-        ParsedRecord::new(given, policy)
+        let mut parsed = ParsedRecord::new(given, policy)?;
+        for (role, _, value) in &self.contents {
+            if let Some(piece) = content::piece(value) {
+                parsed.compressed.insert(role.clone(), piece.into());
+            }
+        }
+        Ok(parsed)
     }
 
     /// Returns the stored format, from which stand-ins and dead letters are made.

@@ -10,6 +10,8 @@
 #![warn(missing_docs)]
 
 mod availability;
+#[doc(hidden)]
+pub mod content;
 mod dead_letter;
 mod dead_letter_manager;
 mod derived;

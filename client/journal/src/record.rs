@@ -15,6 +15,8 @@ use candor_records::{Verdict, persons, typed};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, json};
 
+use crate::content;
+
 /// The maximum size of a spooled record's contents in base64. Nodes accept messages of up to 10 MiB.
 const MAX_CONTENT_BYTES: usize = 8 << 20;
 
@@ -271,7 +273,14 @@ impl PendingRecord {
             record = record.with("original", "application/json", original);
         }
         if version == StandIn::Complete && !self.contents.is_empty() {
-            let contents = json!(self.contents).to_string();
+            let contents = self
+                .contents
+                .iter()
+                .map(|(role, media_type, value)| {
+                    json!([role, media_type, content::to_plain(value)])
+                })
+                .collect::<serde_json::Value>()
+                .to_string();
             record = record.with("contents", "application/json", contents);
         }
         record
@@ -352,9 +361,8 @@ pub(crate) fn decode_contents(
 ) -> Result<Vec<NewContent>, FieldError> {
     let mut contents = Vec::new();
     for (role, media_type, value) in stored {
-        let value = STANDARD
-            .decode(value)
-            .map_err(|error| invalid("contents", error.to_string()))?;
+        let value = content::decode(value)
+            .ok_or_else(|| invalid("contents", "have invalid base64".to_owned()))?;
         contents.push(NewContent {
             role: role.clone(),
             media_type: media_type.clone(),

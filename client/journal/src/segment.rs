@@ -125,7 +125,13 @@ pub(crate) fn read_round(
         };
 
         count += records.len();
-        bytes += line.len();
+        // The round holds the contents uncompressed.
+        let contents = records.iter().flat_map(|record| &record.contents);
+        bytes += line.len().max(
+            contents
+                .map(|(_, _, value)| crate::content::len(value))
+                .sum(),
+        );
         batches.push(PendingBatch {
             number,
             origin,

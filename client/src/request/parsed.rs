@@ -2,7 +2,9 @@
 //! privacy policy.
 
 use std::borrow::{Borrow, BorrowMut};
+use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use candor_ledger::canonical::Object;
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::FieldError;
@@ -35,6 +37,8 @@ pub struct ParsedRecord {
     pub record: NewRecord,
     /// The fields that are not stored as the caller may expect.
     pub warnings: Vec<Warning>,
+    /// By role, contents that are compressed already. A packer checks each before it uses it.
+    pub compressed: BTreeMap<String, Bytes>,
     /// The permanent fields that 0.2.0 stored for the same call, if it read them differently.
     pub(crate) released_fields: Option<Object>,
 }
@@ -96,6 +100,7 @@ impl ParsedRecord {
             record,
             warnings,
             released_fields,
+            compressed: BTreeMap::new(),
         }
     }
 }

@@ -35,11 +35,10 @@ fn find_problem(client: &Client, record: &PendingRecord) -> Option<String> {
         return field(record, "problem");
     }
 
-    // Four characters of base64 hold three bytes.
     let content_bytes = record
         .contents
         .iter()
-        .map(|(_, _, base64)| base64.len() / 4 * 3)
+        .map(|(_, _, value)| candor_journal::content::len(value))
         .sum();
     let violations = validated(
         client,

@@ -11,7 +11,6 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_records::model_identity::ModelIdentity;
@@ -277,7 +276,7 @@ fn non_empty_text(value: Option<&Value>) -> Option<String> {
     }
 }
 
-/// Returns the role, media type and base64 value of a content, as the journal takes them.
+/// Returns the role, media type and encoded value of a content, as the journal takes them.
 fn content(role: &str, text: &str) -> (String, String, String) {
     let media_type = match text.trim_start().as_bytes().first() {
         Some(b'{' | b'[') => "application/json",
@@ -286,6 +285,6 @@ fn content(role: &str, text: &str) -> (String, String, String) {
     (
         role.to_owned(),
         media_type.to_owned(),
-        STANDARD.encode(text),
+        candor_journal::content::compressed(text.as_bytes()),
     )
 }

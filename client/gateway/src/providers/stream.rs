@@ -2,6 +2,7 @@
 
 use axum::http::HeaderMap;
 use bytes::Bytes;
+use candor_records::wire::text_run::TextRun;
 use serde_json::Value;
 
 use super::api::Api;
@@ -29,6 +30,8 @@ pub(crate) struct StreamParser {
     /// True if the gateway, not the caller, asked for the usage event.
     hides_usage: bool,
     has_event_id: bool,
+    /// The latest events, whose text `response` does not have yet.
+    run: Option<TextRun>,
 }
 
 impl ParsedResponse {
@@ -121,6 +124,7 @@ impl StreamParser {
             response,
             hides_usage: added_usage_option,
             has_event_id: false,
+            run: None,
         })
     }
 
@@ -147,6 +151,8 @@ impl StreamParser {
             self.read_frame(rest)
         };
 
+        self.end_run();
+
         // The provider may have generated, and billed, any amount since its last report.
         if !self.response.is_complete && !self.response.has_finish_reasons() {
             self.response.forget_output_tokens();
@@ -164,6 +170,14 @@ impl StreamParser {
 
     /// Parses one event. Returns `None` for the usage event that only the gateway asked for.
     fn read_frame(&mut self, bytes: Bytes) -> Option<Frame> {
+        if self.run.as_mut().is_some_and(|run| run.absorb(&bytes)) {
+            return Some(Frame {
+                bytes,
+                is_terminal: false,
+            });
+        }
+        self.end_run();
+
         let event = match self.framing {
             Framing::Sse => self.read_sse(&bytes),
             Framing::Lines => self.read_json(without_bom(&bytes).trim_ascii()),
@@ -185,7 +199,18 @@ impl StreamParser {
         if is_hidden {
             return None;
         }
+        if !is_terminal && let Some(event) = event {
+            self.run = TextRun::after(bytes.clone(), event);
+        }
         Some(Frame { bytes, is_terminal })
+    }
+
+    fn end_run(&mut self) {
+        if let Some(event) = self.run.take().and_then(TextRun::finish) {
+            self.api
+                .provider()
+                .read_event(self.api.operation(), &event, &mut self.response);
+        }
     }
 
     /// Adds a server-sent event to the response, and returns its JSON data, if that was read.

@@ -10,8 +10,8 @@ pub(crate) const MAX_CAPTURE_BYTES: usize = 8 << 20;
 #[derive(Clone, Default)]
 pub(crate) struct CapturedBody {
     bytes: Vec<u8>,
-    digest: Sha3_256,
-    is_truncated: bool,
+    /// The hash so far, once `bytes` lacks a part. Hashing event by event would be slower.
+    truncated: Option<Sha3_256>,
 }
 
 impl CapturedBody {
@@ -22,11 +22,13 @@ impl CapturedBody {
     }
 
     pub(crate) fn push(&mut self, chunk: &[u8]) {
-        self.digest.update(chunk);
-        let remaining = MAX_CAPTURE_BYTES - self.bytes.len();
-        self.is_truncated |= chunk.len() > remaining;
-        let prefix = chunk.get(..remaining).unwrap_or(chunk);
-        self.bytes.extend_from_slice(prefix);
+        let (kept, surplus) = chunk.split_at(chunk.len().min(MAX_CAPTURE_BYTES - self.bytes.len()));
+        self.bytes.extend_from_slice(kept);
+        if !surplus.is_empty() {
+            self.truncated
+                .get_or_insert_with(|| Sha3_256::new_with_prefix(&self.bytes))
+                .update(surplus);
+        }
     }
 
     /// Returns the captured bytes, which may be only a prefix of the body.
@@ -35,12 +37,12 @@ impl CapturedBody {
     }
 
     pub(crate) fn is_truncated(&self) -> bool {
-        self.is_truncated
+        self.truncated.is_some()
     }
 
     /// Returns the complete body, or `None` if it was truncated.
     pub(crate) fn into_complete(self) -> Option<Vec<u8>> {
-        (!self.is_truncated).then_some(self.bytes)
+        self.truncated.is_none().then_some(self.bytes)
     }
 
     /// Returns the digest of the complete body, or `None` if it was empty.
@@ -48,6 +50,10 @@ impl CapturedBody {
         if self.bytes.is_empty() {
             return None;
         }
-        Some(TaggedDigest::sha3(self.digest.clone().finalize().into()))
+        let hash = self
+            .truncated
+            .clone()
+            .unwrap_or_else(|| Sha3_256::new_with_prefix(&self.bytes));
+        Some(TaggedDigest::sha3(hash.finalize().into()))
     }
 }

@@ -2,8 +2,6 @@
 
 use std::borrow::Cow;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use candor_client::PACKED_SIZE_MAX;
 use candor_journal::oversized::{CONTENTS_BYTES_MAX, REQUEST_ROLE, shorten};
 use candor_ledger::entry::MEDIA_TYPE_LEN_MAX;
@@ -24,11 +22,19 @@ impl RawContent<'_> {
     }
 }
 
-/// Returns the role, media type and base64 value of each content, and whether all are complete.
+/// Returns the role, media type and encoded value of each content, and whether all are complete.
 ///
 /// Small contents are stored unchanged, and larger ones share the remaining space. A content that
 /// exceeds its share loses its embedded files first, and then its middle.
-pub(crate) fn fit(mut contents: Vec<RawContent<'_>>) -> (Vec<(String, String, String)>, bool) {
+pub(crate) fn fit(contents: Vec<RawContent<'_>>) -> (Vec<(String, String, String)>, bool) {
+    fit_with(contents, candor_journal::content::compressed)
+}
+
+/// Like [`fit`], with another encoding.
+pub(super) fn fit_with(
+    mut contents: Vec<RawContent<'_>>,
+    encode: fn(&[u8]) -> String,
+) -> (Vec<(String, String, String)>, bool) {
     contents.retain(|content| !content.bytes.is_empty());
     contents.sort_by_key(|content| content.bytes.len());
 
@@ -44,7 +50,7 @@ pub(crate) fn fit(mut contents: Vec<RawContent<'_>>) -> (Vec<(String, String, St
         }
 
         space -= bytes.len().min(share);
-        let value = STANDARD.encode(bytes);
+        let value = encode(&bytes);
         fitted.push((
             content.role.to_owned(),
             media_type_or_default(content.media_type),
@@ -64,5 +70,32 @@ fn media_type_or_default(text: &str) -> String {
         text.to_owned()
     } else {
         "application/octet-stream".to_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_streamed_answer_takes_a_tenth_of_its_size_in_the_journal() {
+        let head = r#"data: {"id":"chatcmpl-k7q2m9x4","object":"chat.completion.chunk","model":"helper","choices":[{"delta":{"content":"#;
+        let events: Vec<_> = (0..300)
+            .map(|number| format!("{head}\"{}\"}}}}]}}", number * 7_919))
+            .collect();
+        let stream = events.join("\n\n");
+
+        let (stored, is_complete) = fit(vec![RawContent {
+            role: "answer",
+            media_type: "text/event-stream",
+            bytes: stream.as_bytes(),
+        }]);
+        let (_, _, value) = &stored[0];
+        assert!(
+            is_complete && value.len() < stream.len() / 10,
+            "{}",
+            value.len()
+        );
+        assert_eq!(candor_journal::content::len(value), stream.len());
     }
 }

@@ -18,7 +18,7 @@ use crate::headers::parse_decision;
 use crate::providers::Api;
 use crate::proxy::body::{CompressedBody, decompress, read_body, reject};
 use crate::proxy::call::{Admission, Call};
-use crate::proxy::contents::fit;
+use crate::proxy::contents::fit_with;
 use crate::proxy::lookup::look_up;
 use crate::proxy::respond::{forward, serve_cached};
 use crate::route::{ActiveRoute, is_own_path, stays_below_base};
@@ -219,7 +219,8 @@ pub(super) async fn serve(
     }
 
     if call.stores_contents() && !call.body.is_empty() {
-        let (contents, _) = fit(vec![call.request_content()]);
+        // The caller is waiting, and this copy lasts only as long as the call.
+        let (contents, _) = fit_with(vec![call.request_content()], candor_journal::content::plain);
         gateway.journal.keep_request(call.number, contents).await;
     }
     forward(gateway, call).await

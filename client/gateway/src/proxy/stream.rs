@@ -3,7 +3,7 @@
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::response::Response;
@@ -26,6 +26,12 @@ const BUFFERED_CHUNKS: usize = 64;
 /// The most bytes that are held back after a terminal event. A stream that goes on has not ended.
 const WITHHELD_BYTES_MAX: usize = 16 << 20;
 
+/// A chunk that follows another within this time has probably arrived with further ones.
+const BURST_GAP: Duration = Duration::from_millis(1);
+
+/// The bytes from which the events of a burst are sent, although more are at hand.
+const UNSENT_BYTES_MAX: usize = 16 << 10;
+
 /// An empty comment of server-sent events.
 const KEEP_ALIVE_COMMENT: &[u8] = b":\n\n";
 
@@ -38,6 +44,8 @@ struct Relay {
     caller: mpsc::Sender<Result<Bytes, io::Error>>,
     /// The terminal event and anything after it, held back until the call is in the journal.
     withheld: Vec<u8>,
+    /// Complete events, which wait only for those that have already arrived.
+    unsent: Vec<u8>,
 }
 
 /// The reason why a response was not read to its end.
@@ -67,9 +75,11 @@ pub(super) fn relay(
         parser,
         caller,
         withheld: Vec::new(),
+        unsent: Vec::new(),
     };
     tokio::spawn(async move {
         let result = relay.copy(prefix.into(), response).await;
+        let result = result.and(relay.flush().await);
         relay.finish(gateway, result).await;
     });
     reply
@@ -85,17 +95,29 @@ impl Relay {
         if !prefix.is_empty() {
             self.push(prefix).await?;
         }
+        let mut previous: Option<Instant> = None;
         while let Some(chunk) = self.read(&mut response).await? {
             self.outcome
                 .first_byte
                 .get_or_insert_with(|| self.call.started.elapsed());
             self.push(chunk).await?;
+
+            let now = Instant::now();
+            let is_burst = previous
+                .replace(now)
+                .is_some_and(|previous| now - previous < BURST_GAP);
+            if !is_burst || self.unsent.len() >= UNSENT_BYTES_MAX {
+                self.flush().await?;
+            }
         }
         Ok(())
     }
 
     /// Waits for the next chunk, and meanwhile watches the caller and keeps its connection alive.
-    async fn read(&self, response: &mut reqwest::Response) -> Result<Option<Bytes>, Interruption> {
+    async fn read(
+        &mut self,
+        response: &mut reqwest::Response,
+    ) -> Result<Option<Bytes>, Interruption> {
         let settings = &self.call.route.settings;
         let interval = Duration::from_secs(settings.keep_alive_s.into());
         let keeps_alive = !interval.is_zero()
@@ -113,6 +135,10 @@ impl Relay {
                     return Err(Interruption::Caller);
                 }
                 chunk = &mut chunk => return chunk.map_err(Interruption::Upstream),
+                () = tokio::task::yield_now(), if !self.unsent.is_empty() => {
+                    let unsent = std::mem::take(&mut self.unsent);
+                    self.send(unsent.into()).await?;
+                }
                 () = tokio::time::sleep(interval), if keeps_alive => {
                     self.send(Bytes::from_static(KEEP_ALIVE_COMMENT)).await?;
                 }
@@ -120,7 +146,7 @@ impl Relay {
         }
     }
 
-    /// Processes the next chunk and forwards the events that it completes.
+    /// Processes the next chunk and queues the events that it completes.
     async fn push(&mut self, chunk: Bytes) -> Result<(), Interruption> {
         if let Some(results) = &mut self.outcome.job_results {
             results.push(&chunk);
@@ -131,24 +157,31 @@ impl Relay {
         };
 
         for frame in parser.push(&chunk) {
-            self.forward_or_withhold(frame).await?;
+            self.queue_or_withhold(&frame);
         }
         Ok(())
     }
 
-    /// Captures a frame, and sends it unless it is terminal or follows a terminal one.
-    async fn forward_or_withhold(&mut self, frame: Frame) -> Result<(), Interruption> {
+    /// Captures a frame, and queues it unless it is terminal or follows a terminal one.
+    fn queue_or_withhold(&mut self, frame: &Frame) {
         self.outcome.body.push(&frame.bytes);
         if self.withheld.len() > WITHHELD_BYTES_MAX {
-            let withheld = std::mem::take(&mut self.withheld);
-            self.send(withheld.into()).await?;
+            self.unsent.append(&mut self.withheld);
         }
 
         if frame.is_terminal || !self.withheld.is_empty() {
             self.withheld.extend_from_slice(&frame.bytes);
+        } else {
+            self.unsent.extend_from_slice(&frame.bytes);
+        }
+    }
+
+    async fn flush(&mut self) -> Result<(), Interruption> {
+        if self.unsent.is_empty() {
             return Ok(());
         }
-        self.send(frame.bytes).await
+        let unsent = std::mem::take(&mut self.unsent);
+        self.send(unsent.into()).await
     }
 
     /// Sends bytes to the caller. One that stops reading counts as disconnected.
@@ -236,7 +269,7 @@ impl Relay {
         // Some servers close the connection without a blank line after the last event or an error.
         let rest = match rest {
             Some(last) if last.is_terminal => {
-                self.forward_or_withhold(last).await?;
+                self.queue_or_withhold(&last);
                 None
             }
             rest => rest,
@@ -250,9 +283,9 @@ impl Relay {
             return Err(Interruption::Upstream(api_error));
         }
 
-        match rest {
-            Some(rest) => self.forward_or_withhold(rest).await,
-            None => Ok(()),
+        if let Some(rest) = rest {
+            self.queue_or_withhold(&rest);
         }
+        self.flush().await
     }
 }

@@ -61,7 +61,12 @@ pub(super) struct NewPiece {
 
 impl Branches {
     /// Returns `None` if the content is too large, or has more new bytes than a record may hold.
-    pub(super) fn pack(&self, content: &[u8], sharing: Sharing) -> Option<NewPiece> {
+    pub(super) fn pack(
+        &self,
+        content: &[u8],
+        compressed: Option<&Bytes>,
+        sharing: Sharing,
+    ) -> Option<NewPiece> {
         if content.len() > PACKED_SIZE_MAX {
             return None;
         }
@@ -76,7 +81,7 @@ impl Branches {
             .filter(is_allowed)
             .map(|tip| Candidate::new(tip, content));
         let Some(best) = candidates.max_by_key(Candidate::saving) else {
-            return NewPiece::new(content, None, 0);
+            return NewPiece::new(content, compressed, None, 0);
         };
         let continues = best.is_continued().then_some(best.base.seq);
 
@@ -85,7 +90,7 @@ impl Branches {
         let base = (has_room && best.saving() > 0).then_some(best);
         Some(NewPiece {
             continues,
-            ..NewPiece::new(content, base, level)?
+            ..NewPiece::new(content, compressed, base, level)?
         })
     }
 
@@ -158,7 +163,12 @@ impl Candidate {
 }
 
 impl NewPiece {
-    fn new(content: &[u8], candidate: Option<Candidate>, level: usize) -> Option<Self> {
+    fn new(
+        content: &[u8],
+        compressed: Option<&Bytes>,
+        candidate: Option<Candidate>,
+        level: usize,
+    ) -> Option<Self> {
         let (base, runs) = match candidate {
             Some(Candidate { base, runs }) => (Some(base), runs),
             None => (None, Vec::new()),
@@ -168,11 +178,18 @@ impl NewPiece {
         }
 
         // The piece will be the only copy, so it is first read back as a reader would.
-        let encoded = Piece::encode(content, &runs)?;
-        let piece = Piece::decode(&encoded, base.as_ref().map(|base| Arc::clone(&base.piece)))?;
-        if piece.whole()? != content {
-            return None;
-        }
+        let read_back = |encoded: Bytes| {
+            let piece = Piece::decode(&encoded, base.as_ref().map(|base| Arc::clone(&base.piece)))?;
+            (piece.whole()? == content).then_some((encoded, piece))
+        };
+        let given = if base.is_none() {
+            compressed.cloned()
+        } else {
+            None
+        };
+        let (encoded, piece) = given
+            .and_then(read_back)
+            .or_else(|| read_back(Piece::encode(content, &runs)?))?;
 
         Some(Self {
             encoded,

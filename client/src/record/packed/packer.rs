@@ -14,6 +14,7 @@ use candor_ledger::time::Micros;
 use candor_proto::ErrorCode;
 use candor_records::packing::Form;
 use candor_records::schema::{CaptureMethod, field};
+use candor_records::wire::events::Framing;
 use futures::StreamExt as _;
 use tokio::time::Instant;
 
@@ -76,6 +77,8 @@ struct Scope {
 }
 
 struct PackedContent {
+    /// No two streams share enough to pay for comparing them.
+    may_be_base: bool,
     scope: Scope,
     sharing: Sharing,
     whole: Bytes,
@@ -162,7 +165,7 @@ impl Packer {
         for parsed in records {
             let record = &parsed.record;
             let subject = normalize_subject(&record.subject);
-            let mut contents = self.pack(&subject, record);
+            let mut contents = self.pack(&subject, &parsed);
 
             // A base must be in the ledger first, which may yet reject it.
             let has_better_base = contents
@@ -171,10 +174,10 @@ impl Packer {
             if has_better_base || (needs_base(record) && batch.has_case(&subject)) {
                 self.send(std::mem::take(&mut batch), options, outcomes)
                     .await?;
-                contents = self.pack(&subject, record);
+                contents = self.pack(&subject, &parsed);
             }
 
-            for content in &contents {
+            for content in contents.iter().filter(|content| content.may_be_base) {
                 let key = (subject.clone(), content.scope.clone());
                 batch.newest.insert(key, content.whole.clone());
             }
@@ -223,7 +226,8 @@ impl Packer {
         }
     }
 
-    fn pack(&self, subject: &Subject, record: &NewRecord) -> Vec<PackedContent> {
+    fn pack(&self, subject: &Subject, parsed: &ParsedRecord) -> Vec<PackedContent> {
+        let record = &parsed.record;
         if !has_long_content(record) || !self.client.inner.register.known().allows_packing() {
             return Vec::new();
         }
@@ -242,10 +246,14 @@ impl Packer {
             };
             let branches = case.and_then(|case| case.scopes.get(&scope));
             let whole = content.value;
+            let compressed = parsed.compressed.get(&scope.role);
             if whole.len() >= CONTENT_LEN_MIN
-                && let Some(piece) = branches.unwrap_or(&no_branches).pack(&whole, sharing)
+                && let Some(piece) = branches
+                    .unwrap_or(&no_branches)
+                    .pack(&whole, compressed, sharing)
             {
                 packed.push(PackedContent {
+                    may_be_base: Framing::from_media_type(&content.media_type).is_none(),
                     scope,
                     sharing,
                     whole,
@@ -280,7 +288,8 @@ impl Packer {
         result
     }
 
-    fn remember(&mut self, entry: &Entry, contents: Vec<PackedContent>) {
+    fn remember(&mut self, entry: &Entry, mut contents: Vec<PackedContent>) {
+        contents.retain(|content| content.may_be_base);
         if contents.is_empty() || self.is_denied {
             return;
         }

@@ -14,7 +14,7 @@ fn text(rng: &mut StdRng, len: usize) -> Vec<u8> {
 }
 
 fn store(branches: &mut Branches, seq: u64, content: &[u8]) -> Arc<Piece> {
-    let new = branches.pack(content, Sharing::Any).unwrap();
+    let new = branches.pack(content, None, Sharing::Any).unwrap();
     let piece = Arc::clone(&new.piece);
     branches.push(Seq(seq), new);
     piece
@@ -74,7 +74,7 @@ fn an_unnamed_span_builds_only_on_a_prompt_that_it_repeats_in_full() {
 
     let base = |rest| {
         branches
-            .pack(&prompt(rest), Sharing::Extension)
+            .pack(&prompt(rest), None, Sharing::Extension)
             .unwrap()
             .base()
     };

@@ -10,6 +10,7 @@ use crate::wire::events::{self, EventSplitter, Framing};
 use crate::wire::fields::{Fields as _, is_blank};
 use crate::wire::frames::EventMessage;
 use crate::wire::message::Call;
+use crate::wire::text_run::TextRun;
 
 /// The members that servers repeat in each piece, instead of continuing them.
 const REPEATED: [&str; 7] = [
@@ -43,10 +44,26 @@ pub(super) fn split(framing: Framing, bytes: &[u8]) -> Vec<Value> {
     let mut splitter = EventSplitter::new(framing);
     let mut frames = splitter.take(bytes);
     frames.push(splitter.rest());
-    frames
-        .iter()
-        .filter_map(|frame| read_frame(framing, frame))
-        .collect()
+
+    let mut events = Vec::new();
+    let mut run: Option<TextRun> = None;
+    for frame in frames {
+        if run.as_mut().is_some_and(|run| run.absorb(&frame)) {
+            continue;
+        }
+        events.extend(run.take().and_then(TextRun::finish));
+
+        let Some(event) = read_frame(framing, &frame) else {
+            continue;
+        };
+        // The events of an unknown format are shown one by one.
+        if event.get("choices").is_some() || ItemEvent::detect(&event).is_some() {
+            run = TextRun::after(frame, event.clone());
+        }
+        events.push(event);
+    }
+    events.extend(run.and_then(TextRun::finish));
+    events
 }
 
 fn read_frame(framing: Framing, frame: &[u8]) -> Option<Value> {

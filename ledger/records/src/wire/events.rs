@@ -131,12 +131,7 @@ impl EventSplitter {
 
     fn end_of_blank_line(&mut self) -> Option<usize> {
         let mut from = self.scanned;
-        while let Some(offset) = self
-            .rest
-            .get(from..)?
-            .iter()
-            .position(|byte| *byte == b'\n')
-        {
+        while let Some(offset) = memchr::memchr(b'\n', self.rest.get(from..)?) {
             let next_line = from + offset + 1;
             match self.rest.get(next_line..).unwrap_or_default() {
                 [b'\n', ..] => return Some(next_line + 1),

@@ -7,3 +7,4 @@ pub mod fields;
 pub mod frames;
 pub mod message;
 pub mod multipart;
+pub mod text_run;
