@@ -87,13 +87,14 @@ pub(crate) struct CreateArgs {
     /// Keep the last generation of each of this many months.
     #[arg(long, value_name = "N", default_value_t = Retention::DEFAULT.monthly)]
     keep_monthly: usize,
-    /// Also verify all of the backup, if no run has for this long, such as `7d`.
+    /// Also verify the backup once in this time, such as `7d`. Above 64 MiB, each run verifies a share.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     verify_every: Option<Duration>,
-    /// Also restore the backup into a temporary directory, if no run has for this long.
+    /// Also restore the backup into a temporary directory, if no run has for this long. Above
+    /// 64 MiB, read back a sample instead.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     rehearse_every: Option<Duration>,
-    /// Where that temporary directory is made. It needs the room of a node's data. Default: `$TMPDIR`.
+    /// Where that temporary directory is made.  Default: `$TMPDIR`.
     #[arg(long, value_name = "DIR", requires = "rehearse_every")]
     scratch: Option<PathBuf>,
     /// Warn, and do not fail, while the bucket refuses to delete a file with erased contents.
@@ -294,7 +295,10 @@ async fn list(args: &ListArgs, name: Option<&str>, output: Output) -> anyhow::Re
         let verified = format_time(status.verified, "never");
         let rehearsed = format_time(status.rehearsed, "never");
         let table = table.trim_fmt();
-        format!("{table}\nverified in full: {verified}\nrestored on trial: {rehearsed}")
+        if status.is_checked_in_shares {
+return format!("{table}\nverified in part: {verified}\nread back in part: {rehearsed}\nfor all of it, run `candor backup verify`");
+}
+format!("{table}\nverified in full: {verified}\nrestored on trial: {rehearsed}")
     })
 }
 

@@ -10,16 +10,17 @@ use candor_ledger::entry::{Body, Entry};
 use super::encoding::decode_values;
 use super::expiry::parse_entry;
 use super::location::{EntryReader, Location};
-use super::manifest::Manifest;
+use super::manifest::{Manifest, ValueFile};
 
 /// Decrypts one value for each key that the client's tenant has used. A media type names the key.
 pub(super) async fn check(
     client: &Client,
     location: &Location,
     manifest: &Manifest,
+    files: &[ValueFile],
 ) -> anyhow::Result<()> {
     let mut opened = BTreeSet::new();
-    for stored in &manifest.values {
+    for stored in files {
         let mut candidates = BTreeMap::new();
         let mut reader = EntryReader::new(location, &manifest.entries, stored.entries.clone());
         while let Some(lines) = reader.next().await? {

@@ -84,7 +84,10 @@ pub struct Status {
     pub generations: usize,
     /// When the newest generation was created. Release 0.1.0 did not record it.
     pub created: Option<Micros>,
-    /// When a run last verified all of the backup.
+    /// Whether it is so large that the scheduled checks below read only a share of it.
+    #[doc(hidden)]
+    pub is_checked_in_shares: bool,
+    /// When a run last verified the backup.
     pub verified: Option<Micros>,
     /// When a run last restored the backup on trial.
     pub rehearsed: Option<Micros>,

@@ -16,6 +16,7 @@ impl Run<'_> {
     pub(super) async fn check_files(&mut self, suspects: &BTreeSet<String>) -> anyhow::Result<()> {
         let location = self.context.location;
         let run = self.manifest.number;
+        let is_large = self.manifest.is_checked_in_shares();
         let listing = Listing::fetch(location).await?;
         if listing.own.is_none() {
             let warning = "the location cannot list its files, so old ones are not removed";
@@ -29,6 +30,7 @@ impl Run<'_> {
 
         let budget_bytes = match self.due {
             DueCheck::Nothing => SHARE_BYTES,
+            _ if is_large => SHARE_BYTES,
             // The verification that follows can only find damage, not repair it.
             DueCheck::Verification | DueCheck::Rehearsal => u64::MAX,
         };

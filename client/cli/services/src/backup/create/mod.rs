@@ -409,6 +409,7 @@ impl<'a> Run<'a> {
         }
 
         let (bytes_read, bytes_written) = context.location.traffic();
+        let bytes_read = bytes_read.saturating_sub(self.bytes_verified);
         let new_entries = generation.entries.saturating_sub(self.size_before);
         self.check_time_ahead(audited.sealed, new_entries)?;
         if let Err(error) = Box::pin(self.run_schedule()).await {
@@ -429,6 +430,7 @@ impl<'a> Run<'a> {
         self.warnings.extend(warning);
         self.warnings.dedup();
 
+        let is_whole = !self.manifest.is_checked_in_shares();
         let repaired = self.damaged.iter().chain(&self.put_back);
         Ok(Created {
             backup: Summary {
@@ -441,10 +443,10 @@ impl<'a> Run<'a> {
             new_outputs: self.new_values,
             repaired: repaired.map(ToString::to_string).collect(),
             bytes_verified: self.bytes_verified,
-            bytes_read: bytes_read.saturating_sub(self.bytes_verified),
+            bytes_read,
             bytes_written,
-            verified: self.due != DueCheck::Nothing,
-            rehearsed: self.due == DueCheck::Rehearsal,
+            verified: is_whole && self.due != DueCheck::Nothing,
+            rehearsed: is_whole && self.due == DueCheck::Rehearsal,
             warnings: self.warnings,
         })
     }

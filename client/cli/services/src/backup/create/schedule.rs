@@ -1,13 +1,24 @@
-//! The full verification and the trial restore, which a run does when they are due.
+//! The verification and the trial restore, which a run does when they are due. They follow its
+//! erasures, and their work is bounded, so they hold up neither these nor the next run's.
 
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use candor_ledger::time::Micros;
 
 use super::{Context, Options, Run};
+use crate::backup::damage::catch_damage;
+use crate::backup::encoding::decode_values;
+use crate::backup::expiry::parse_entry;
+use crate::backup::location::EntryReader;
 use crate::backup::manifest::Manifest;
 use crate::backup::verify::verify_files;
+
+/// The longest that a run verifies files of a large backup.
+const SHARE_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// The files of values that the trial of a large backup reads, with their entries.
+const SAMPLE_FILES: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DueCheck {
@@ -63,6 +74,9 @@ impl Run<'_> {
             }
         }
 
+        if manifest.is_checked_in_shares() {
+            return self.check_share().await;
+        }
         match self.due {
             DueCheck::Nothing => return Ok(()),
             DueCheck::Verification => {
@@ -73,7 +87,13 @@ impl Run<'_> {
                 #[cfg(feature = "server")]
                 if let Some(owner) = context.owner {
                     let client = candor_client::Client::from_config(&owner.client)?;
-                    crate::backup::decryption::check(&client, context.location, manifest).await?;
+                    crate::backup::decryption::check(
+                        &client,
+                        context.location,
+                        manifest,
+                        &manifest.values,
+                    )
+                    .await?;
                 }
                 manifest.rehearsed = Some(context.started.0);
             }
@@ -83,6 +103,82 @@ impl Run<'_> {
         manifest.number += 1;
         self.publish(&[]).await
     }
+
+    /// Verifies as many files as give each its turn once in the interval, the longest unread first.
+    async fn check_share(&mut self) -> anyhow::Result<()> {
+        let context = self.context;
+        let Some(interval) = context
+            .options
+            .verify_every
+            .or(context.options.rehearse_every)
+        else {
+            return Ok(());
+        };
+        let manifest = &mut self.manifest;
+        let elapsed = context
+            .started
+            .0
+            .saturating_sub(manifest.verified.unwrap_or(context.started.0));
+        let share =
+            u128::from(manifest.bytes()) * u128::from(elapsed) / interval.as_micros().max(1);
+
+        let run = manifest.number;
+        let mut files: Vec<_> = manifest.files().filter(|file| file.checked < run).collect();
+        files.sort_by_key(|file| file.checked);
+        let started = Instant::now();
+        for file in files {
+            if u128::from(self.bytes_verified) >= share || started.elapsed() > SHARE_TIME_MAX {
+                break;
+            }
+            if let Err(damage) = catch_damage(context.location.load_current(file).await)? {
+                // It stays the longest unread.
+                self.failures
+                    .push(format!("{damage}, which the next run repairs"));
+                break;
+            }
+            file.checked = run;
+            self.bytes_verified += file.len.unwrap_or_default();
+        }
+
+        if self.due == DueCheck::Rehearsal {
+            read_back_sample(context, manifest).await?;
+            manifest.rehearsed = Some(context.started.0);
+        }
+        manifest.verified = Some(context.started.0);
+        manifest.number += 1;
+        self.publish(&[]).await
+    }
+}
+
+/// Decodes values of all ages, and their entries, as a restore would.
+async fn read_back_sample(context: Context<'_>, manifest: &Manifest) -> anyhow::Result<()> {
+    let step = manifest.values.len().div_ceil(SAMPLE_FILES).max(1);
+    let sample: Vec<_> = manifest
+        .values
+        .iter()
+        .rev()
+        .step_by(step)
+        .cloned()
+        .collect();
+    for stored in &sample {
+        decode_values(&context.location.load(&stored.file).await?)?;
+    }
+
+    let starts = sample.iter().map(|stored| stored.entries.start);
+    for start in starts.chain([0]) {
+        let mut reader =
+            EntryReader::new(context.location, &manifest.entries, start..manifest.size);
+        for line in reader.next().await?.into_iter().flatten() {
+            parse_entry(&line)?;
+        }
+    }
+
+    #[cfg(feature = "server")]
+    if let Some(owner) = context.owner {
+        let client = candor_client::Client::from_config(&owner.client)?;
+        crate::backup::decryption::check(&client, context.location, manifest, &sample).await?;
+    }
+    Ok(())
 }
 
 #[cfg(feature = "server")]

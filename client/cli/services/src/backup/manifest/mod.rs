@@ -32,6 +32,9 @@ mod format1;
 /// The first word of a manifest, which includes the version of the backup format.
 const MAGIC: &str = "candor-backup-2";
 
+/// A scheduled check reads all of a backup up to this size, and a share of a larger one.
+const CHECKED_WHOLE_BYTES_MAX: u64 = 64 << 20;
+
 /// The files and generations of a backup.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
@@ -53,7 +56,7 @@ pub(super) struct Manifest {
     pub(super) obsolete: Vec<String>,
     /// The state of the audit at the newest generation, in hexadecimal.
     pub(super) audit: Option<String>,
-    /// The times of the last full verification and trial restore.
+    /// The times of the last scheduled verification and trial restore.
     pub(super) verified: Option<u64>,
     pub(super) rehearsed: Option<u64>,
     /// The outputs that no node had, which format 1 lists in the manifest itself.
@@ -187,6 +190,17 @@ impl Manifest {
             .find(|file| file.tier == Tier::End && file.last == size)
     }
 
+    /// Returns the size of the entries and values.
+    pub(super) fn bytes(&self) -> u64 {
+        let entries = self.entries.iter().map(|stored| &stored.file);
+        let values = self.values.iter().map(|stored| &stored.file);
+        entries.chain(values).filter_map(|file| file.len).sum()
+    }
+
+    pub(super) fn is_checked_in_shares(&self) -> bool {
+        self.bytes() > CHECKED_WHOLE_BYTES_MAX
+    }
+
     /// Counts the values that no node had.
     pub(super) fn absent_count(&self) -> u64 {
         self.absent.iter().map(|list| list.count).sum()
@@ -197,6 +211,7 @@ impl Manifest {
             entries: self.size,
             generations: self.generations.len(),
             created: self.generations.last().and_then(Generation::created),
+            is_checked_in_shares: self.is_checked_in_shares(),
             verified: self.verified.map(Micros),
             rehearsed: self.rehearsed.map(Micros),
         }
