@@ -19,7 +19,7 @@ const CLOCK_SKEW_MAX_MS: u64 = 300_000;
 
 const CREATE: &str = "check the process or the schedule that makes it: docs/operate/backup.md";
 
-/// When a backup was last updated, verified in full, and restored on trial. The order of the fields
+/// When a backup was last updated, verified, and restored on trial. The order of the fields
 /// makes the newest report the greatest.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
 struct BackupTimes {
@@ -91,14 +91,14 @@ pub(super) async fn check(
             action: CREATE,
         },
         Routine {
-            verb: "verified in full",
+            verb: "verified on schedule",
             last_done: times.verified,
             age_max: VERIFIED_WITHIN,
             status_if_overdue: Status::Warning,
             action: "run `candor backup create` with `--verify-every 7d`: docs/operate/backup.md",
         },
         Routine {
-            verb: "restored on trial",
+            verb: "read back on trial",
             last_done: times.rehearsed,
             age_max: REHEARSED_WITHIN,
             status_if_overdue: Status::Warning,

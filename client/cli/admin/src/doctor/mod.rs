@@ -9,6 +9,7 @@ use candor_ledger::time::Micros;
 use candor_runtime::now;
 use futures::future::{FutureExt as _, LocalBoxFuture, join_all};
 use reqwest::Url;
+use tokio::sync::OnceCell;
 
 use crate::Cluster;
 use crate::service_list::Service;
@@ -24,6 +25,7 @@ mod nodes;
 mod outside;
 mod report;
 mod services;
+mod volumes;
 
 #[doc(hidden)]
 pub use directory::Directory;
@@ -65,6 +67,7 @@ struct Installation<'a> {
     options: &'a Options<'a>,
     cluster: &'a Cluster,
     nodes: Nodes,
+    growth: OnceCell<Option<volumes::Growth>>,
     directory: Option<&'a Directory>,
 }
 
@@ -85,6 +88,7 @@ pub async fn run_for(
         options,
         cluster,
         nodes: Nodes::query(cluster).await,
+        growth: OnceCell::new(),
     };
     Report::new(installation.run_checks().await, options.skip)
 }
@@ -104,6 +108,7 @@ impl Installation<'_> {
         };
         let mut checks = vec![
             self.run_check(Check::Backup, backup),
+            self.run_check(Check::Disk, volumes::check(self).boxed_local()),
             self.run_check(Check::Anchor, outside::check_anchor(self).boxed_local()),
             self.run_check(
                 Check::Witnesses,
@@ -150,6 +155,15 @@ impl Installation<'_> {
 
         findings.extend(join_all(checks).await.into_iter().flatten());
         findings
+    }
+
+    async fn growth(&self) -> Option<volumes::Growth> {
+        let measure = || async {
+            tokio::time::timeout(self.cluster.timeout / 2, volumes::Growth::measure(self))
+                .await
+                .ok()?
+        };
+        *self.growth.get_or_init(measure).await
     }
 
     /// Runs a check unless it is skipped. An error or a timeout makes its result unknown.

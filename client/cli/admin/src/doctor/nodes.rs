@@ -101,7 +101,7 @@ impl Nodes {
         Self(probes)
     }
 
-    fn statuses(&self) -> impl Iterator<Item = &GetStatusResponse> {
+    pub(super) fn statuses(&self) -> impl Iterator<Item = &GetStatusResponse> {
         self.0
             .iter()
             .filter_map(|probe| probe.response.as_ref().ok())

@@ -26,10 +26,10 @@ const READ_LOG: &str =
     "check that `candor anchor` runs; its log names the cause: docs/guides/anchoring.md";
 
 /// The ledger, as the auditors' policy accepts it.
-struct Ledger<'a> {
-    client: Client,
+pub(super) struct Ledger<'a> {
+    pub(super) client: Client,
     policy: &'a Policy,
-    checkpoint: Arc<VerifiedCheckpoint>,
+    pub(super) checkpoint: Arc<VerifiedCheckpoint>,
 }
 
 /// Checks that the anchor stores heads and time stamps.
@@ -182,7 +182,7 @@ pub(super) async fn check_witnesses(
 
 impl<'a> Ledger<'a> {
     /// Connects under the auditors' policy, and verifies the newest checkpoint.
-    async fn connect(installation: &'a Installation<'_>) -> anyhow::Result<Self> {
+    pub(super) async fn connect(installation: &'a Installation<'_>) -> anyhow::Result<Self> {
         let policy = installation
             .options
             .policy
@@ -242,7 +242,16 @@ impl<'a> Ledger<'a> {
 
     /// Returns whether an entry beyond `covered` has waited for longer than `within`.
     async fn is_overdue(&self, covered: TreeSize, within: Duration) -> anyhow::Result<bool> {
-        // Entries ascend by time, so this finds the first that may still wait.
+        let first = self.first_within(covered, within).await?;
+        Ok(self.client.has_activity(Seq(covered.0)..first).await?)
+    }
+
+    /// Returns the first entry beyond `covered` that is no older than `within`. Entries ascend by time.
+    pub(super) async fn first_within(
+        &self,
+        covered: TreeSize,
+        within: Duration,
+    ) -> anyhow::Result<Seq> {
         let mut low = covered.0;
         let mut high = self.checkpoint.size().0;
         while low < high {
@@ -260,6 +269,6 @@ impl<'a> Ledger<'a> {
             }
         }
 
-        Ok(self.client.has_activity(Seq(covered.0)..Seq(low)).await?)
+        Ok(Seq(low))
     }
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use candor_runtime::client;
 use candor_services::files::read_text;
+use candor_storage::volume::{self, Volume};
 use reqwest::tls::TlsInfo;
 use reqwest::{Response, Url};
 
@@ -131,6 +132,10 @@ impl Route {
         let certificate = tls.and_then(TlsInfo::peer_certificate);
         let validity = certificate.map(certificates::parse_validity).transpose()?;
 
+        let volume = response
+            .headers()
+            .get(volume::HEADER)
+            .and_then(|value| Volume::parse(value.to_str().ok()?));
         let status = response.status();
         let body = client::read_body(response, BODY_LEN_MAX)
             .await?
@@ -155,6 +160,14 @@ impl Route {
         }
 
         findings.extend(validity.map(|validity| certificates::check_validity(name, validity)));
+
+        // The services of a directory are on its volume.
+        if installation.directory.is_none()
+            && let Some(volume) = volume
+            && let Some(growth) = installation.growth().await
+        {
+            findings.push(growth.forecast(name, volume));
+        }
         Ok(findings)
     }
 

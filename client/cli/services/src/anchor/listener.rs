@@ -13,6 +13,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use candor_ledger::digest::sha256_parts;
 use candor_runtime::server::Acceptor;
+use candor_storage::volume::VolumeMeter;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
@@ -28,6 +29,8 @@ struct MetricsEndpoint {
     /// Read for each request, so that a new token needs no restart.
     token_file: Option<PathBuf>,
     backup: Option<Backup>,
+    state_volume: VolumeMeter,
+    backup_volume: Option<VolumeMeter>,
 }
 
 /// Opens the port, and returns a future that serves it for ever.
@@ -55,14 +58,23 @@ pub(super) async fn bind(
         .with_context(|| format!("cannot listen on `{address}`"))?;
     let app = Router::new()
         .route("/metrics", get(metrics))
-        .route("/livez", get(async || "ok\n"))
+        .route("/livez", get(live))
         .route("/health/backup", get(backup_health))
         .with_state(Arc::new(MetricsEndpoint {
             registry,
             token_file,
             backup,
+            state_volume: VolumeMeter::new(config.state.clone()),
+            backup_volume: config
+                .backup
+                .as_ref()
+                .map(|backup| VolumeMeter::new(PathBuf::from(&backup.to))),
         }));
     Ok(candor_runtime::server::serve(listener, tls, app, pending()))
+}
+
+async fn live(State(endpoint): State<Arc<MetricsEndpoint>>) -> Response {
+    (endpoint.state_volume.header(), "ok\n").into_response()
 }
 
 async fn metrics(State(metrics): State<Arc<MetricsEndpoint>>, headers: HeaderMap) -> Response {
@@ -91,7 +103,11 @@ async fn backup_health(
     let with_causes = token_file.is_none_or(|file| has_token(&headers, file));
     match backup.problem(with_causes) {
         Some(problem) => (StatusCode::SERVICE_UNAVAILABLE, problem + "\n").into_response(),
-        None => "ok\n".into_response(),
+        None => (
+            endpoint.backup_volume.as_ref().map(VolumeMeter::header),
+            "ok\n",
+        )
+            .into_response(),
     }
 }
 
