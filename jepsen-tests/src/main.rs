@@ -106,7 +106,6 @@ mod tests {
             ("long", "catch-up"),
             ("volume", "mass-invalidation"),
             ("race", "compare-etcd"),
-            ("gateways", "compare-gateways"),
             ("grow", "growth"),
             ("start", "startup"),
             ("ledger", "generate-ledger"),

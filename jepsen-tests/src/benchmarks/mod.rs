@@ -3,7 +3,6 @@
 //! They print measurements of the current machine and never assert on timing.
 
 mod etcd;
-mod gateways;
 mod growth;
 mod ledger;
 mod rounds;
@@ -25,9 +24,6 @@ pub enum Benchmark {
     /// Compare Candor with etcd under the same load
     #[command(alias = "race")]
     CompareEtcd(etcd::Arguments),
-    /// Compare `candor gateway` with another proxy, using the same load and mock model
-    #[command(alias = "gateways")]
-    CompareGateways(gateways::Arguments),
     /// Measure memory, Raft log size, restart time and latency as a cluster grows
     ///
     /// Grows three nodes to many subjects under sustained load. Fails if memory or the Raft log
@@ -53,7 +49,7 @@ impl Benchmark {
         match self {
             Self::Bench(arguments) => block_on(throughput::run(arguments)),
             Self::CompareEtcd(arguments) => block_on(etcd::run(arguments)),
-            Self::CompareGateways(arguments) => block_on(gateways::run(arguments)),
+
             Self::Growth(arguments) => block_on(growth::run(arguments)),
             Self::Startup(arguments) => block_on(startup::run(arguments)),
             Self::State(arguments) => state::run(arguments),

@@ -183,7 +183,6 @@ const DIRECTION: &[(&str, &[&str])] = &[
             "candor-client",
             "candor-ledger",
             "candor-local",
-            "candor-mock-upstream",
             "candor-node",
             "candor-proto",
             "candor-runtime",

@@ -6,8 +6,6 @@ mod records;
 mod systems;
 mod watched;
 
-pub(super) use systems::pids;
-
 use std::path::{Path, PathBuf};
 
 use crate::harness::Setup;
