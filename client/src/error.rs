@@ -234,6 +234,16 @@ impl Error {
         self.error_code() == Some(ErrorCode::InvalidField) && message.ends_with(ERASED_SUFFIX)
     }
 
+    /// Returns the error with which a node refuses to read an erased content.
+    pub(crate) fn erased() -> Self {
+        Self::Rejected {
+            code: ErrorCode::InvalidField.as_str().to_owned(),
+            message: format!("the content {ERASED_SUFFIX}"),
+            field: Some("role".to_owned()),
+            endpoint: String::new(),
+        }
+    }
+
     /// Returns whether the node is too old for the call, or the leader that it forwarded it to.
     pub(crate) fn is_unimplemented(&self) -> bool {
         matches!(self, Self::Rejected { code, field, .. }

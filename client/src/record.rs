@@ -35,6 +35,7 @@ use crate::verify::own_entry::verify_own_entry;
 use crate::verify::{tagged, unexpected_operation};
 
 pub(crate) mod barrier;
+pub(crate) mod batch_read;
 mod by_id;
 mod case_id;
 mod conceal;
@@ -51,6 +52,7 @@ pub(crate) mod order;
 pub(crate) mod packed;
 mod permanence;
 pub(crate) mod person;
+pub(crate) mod readers;
 mod register;
 pub(crate) mod repeats;
 mod reserved;

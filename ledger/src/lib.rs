@@ -18,6 +18,8 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+#[doc(hidden)]
+pub mod batch_read;
 pub mod codec;
 #[doc(hidden)]
 pub mod expiry;
@@ -29,6 +31,8 @@ pub mod owned;
 pub mod recovery;
 pub mod replay;
 pub mod rules;
+#[doc(hidden)]
+pub mod search_names;
 #[cfg(feature = "sign")]
 pub mod signing;
 pub mod tile;

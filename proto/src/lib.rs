@@ -110,6 +110,7 @@ mod tests {
                 "candor.record.v1.RecordService",
                 "candor.record.v1.SearchService",
                 "candor.record.v1.ErasureService",
+                "candor.record.v1.ReadService",
                 "candor.record.v1.TenantService",
             ]
         );

@@ -1,15 +1,23 @@
 //! `candor-audit verify` on a report of the console.
 
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Read as _};
+use std::path::Path;
+
 use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::{Judgement, Outcome};
 use candor_records::mandate::{Answer, Rating};
+use candor_report::case_file::{CASE_FILE_EXTENSION, CaseTally};
 use candor_report::strays::EventTotals;
 use candor_report::summary::{self, Age};
-use candor_report::{Bundle, CaseSummary, Expected, Verification, verify};
+use candor_report::{
+    Bundle, CaseSummary, Expected, REPORT_LEN_MAX, Verification, verify_with_cases,
+};
 use serde_json::{Value, json};
 
 use crate::args::{Output, Requirement, VerifyArgs};
+use crate::progress::Progress;
 use crate::read::ReadError;
 use crate::records::{RecordCheck, Records};
 use crate::report::{self, TextReport};
@@ -39,7 +47,12 @@ pub(crate) fn run(
     complete::replay_if_requested(args, &bundle.note, policy, &mut expected.index)?;
 
     let options = saved_heads::options(&args.since)?;
-    let mut verified = verify(page, &bundle, policy, &expected, &options).map_err(unreadable)?;
+    let case_file = args.evidence.with_extension(CASE_FILE_EXTENSION);
+    let cases = read_cases(&bundle, &case_file)
+        .map_err(|error| ReadError::new(&case_file, error.to_string()))?;
+    let mut verified =
+        verify_with_cases(page, &bundle, cases.as_ref(), policy, &expected, &options)
+            .map_err(unreadable)?;
     let report = &mut verified.report;
     args.require_contents(verified.contents.counts, report);
     let age = Age::new(verified.as_of, &report.notes, &verified.outside);
@@ -61,6 +74,32 @@ pub(crate) fn run(
     let details = || details(&verified, trust, &records);
     let json = || to_json(&verified, trust, &records);
     Ok(args.verdict.print(&summary, output, details, json))
+}
+
+/// Reads a report's case file, if it has one, with one line in memory.
+fn read_cases(bundle: &Bundle, path: &Path) -> io::Result<Option<CaseTally>> {
+    if !bundle.has_case_file() || !path.try_exists()? {
+        return Ok(None);
+    }
+
+    let file = File::open(path)?;
+    let progress = Progress::new(file.metadata()?.len());
+    let mut reader = BufReader::new(file);
+    let line_len_max = u64::try_from(REPORT_LEN_MAX).unwrap_or(u64::MAX);
+    let mut tally = CaseTally::new(bundle);
+    loop {
+        let mut line = Vec::new();
+        let len = reader
+            .by_ref()
+            .take(line_len_max)
+            .read_until(b'\n', &mut line)?;
+        if len == 0 || tally.add(line).is_err() {
+            break;
+        }
+        progress.advance(u64::try_from(len).unwrap_or_default());
+    }
+    progress.finish();
+    Ok(Some(tally))
 }
 
 fn details(verified: &Verification, trust: &TrustSummary, records: &Records) -> String {
@@ -131,6 +170,7 @@ fn to_json(verified: &Verification, trust: &TrustSummary, records: &Records) -> 
         "governed": rating.map(|rating| rating.answer().name()),
         "expired": verified.expired.as_ref().map(candor_report::Expired::to_json),
         "events": verified.events.as_ref().map(EventTotals::to_json),
+        "case_count": verified.case_count,
         "cases": verified.cases.iter().map(case).collect::<Vec<_>>(),
         "trust": trust.to_json(),
         "outside": report::outside_json(&verified.outside),

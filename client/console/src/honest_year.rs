@@ -216,7 +216,7 @@ impl Company {
             folder: self.ledger.folder(),
             config: self.ledger.folder(),
         };
-        let report = Box::pin(args.report(&sources)).await.unwrap();
+        let report = Box::pin(args.report(&sources, None)).await.unwrap();
 
         // This ledger has no index service. `test_honest_quarter.py` has a report with its proof.
         let mut bundle = Bundle::parse(&report.html).unwrap();

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use candor_client::{Client, find_config};
 use candor_ledger::time::Micros;
 use candor_records::findings::Kind;
@@ -62,7 +62,6 @@ use publish::Publisher;
 use replica::derived::Key;
 use replica::store::ReplicaMismatch;
 use replica::{CheckResult, Replica};
-use reports::{ReportArgs, Sources};
 use retention::Rules;
 use sql::guard::STACK_BYTES;
 use sql::names::with_typed_names;
@@ -233,7 +232,9 @@ async fn run_with_replica(
             () = candor_runtime::stop_signal()? => Ok(()),
         },
         Command::Check => run_check(&replica, folder).await,
-        Command::Report { args, out } => run_report(&replica, folder, &config, args, &out).await,
+        Command::Report { args, out } => {
+            reports::command::run(&replica, folder, &config, args, &out).await
+        }
         Command::ParquetToJson | Command::Settings(_) | Command::TrinoTables { .. } => {
             unreachable!("it has returned above")
         }
@@ -275,33 +276,6 @@ async fn run_with_replica(
             web::serve(options, listener, link, link_token_file).await
         }
     }
-}
-
-async fn run_report(
-    replica: &Replica,
-    folder: &Path,
-    config: &Path,
-    args: ReportArgs,
-    out: &Path,
-) -> anyhow::Result<()> {
-    replica.refresh().await?;
-    let sources = Sources {
-        client: &replica.client,
-        engine: &Engine::new(REPORT_LIMITS)?,
-        snapshot: &replica.snapshot()?,
-        folder,
-        config,
-    };
-    let report = args.report(&sources).await?;
-    for warning in &report.warnings {
-        eprintln!("warning: {warning}");
-    }
-
-    std::fs::write(out, report.html)
-        .with_context(|| format!("cannot write `{}`", out.display()))?;
-    eprintln!("wrote `{}`: open it in a browser", out.display());
-    eprintln!("{}", report.verdict.for_author());
-    Ok(())
 }
 
 /// Files are written atomically, so exiting at any point is safe.

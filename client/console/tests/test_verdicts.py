@@ -351,18 +351,19 @@ class Verdicts(TenantTest):
         self.await_text("/sql?sql=SELECT+COUNT(*)*1001+FROM+decisions+WHERE+model='m'", "20020")
         form = {"positive": "3", "attribute": "religion", "model": "m", "token": self.token()}
         self.assertIn("m Jedi 20 25.00%", self.analyse(form))
-        reads = "SELECT COUNT(*) AS n FROM entries WHERE op = 'record.read' AND decision LIKE 'p%'"
+        is_read = """kind = 'content_search' AND line LIKE '%"entries":20,%'"""
+        reads = f"SELECT COUNT(*) AS n FROM entries WHERE {is_read}"
         until = time.monotonic() + TIMEOUT_S
-        while (count := self.rows("sql", reads)[0]["n"]) < 40 and time.monotonic() < until:
+        while (count := self.rows("sql", reads)[0]["n"]) < 1 and time.monotonic() < until:
             time.sleep(0.2)
-        self.assertEqual(count, 40)
+        self.assertEqual(count, 1)
         # The files have every entry up to the newest once, and no attribute.
         stored = f"""SELECT COUNT(*) - MAX(seq), COUNT(*) FILTER (line LIKE '%Jedi%'),
-            COUNT(*) FILTER (op = 'record.read' AND decision LIKE 'p%' AND tenant = '{self.tenant}')
+            COUNT(*) FILTER ({is_read} AND tenant = '{self.tenant}')
             FROM '{self.folder}/copy/segments/*.parquet'"""
         copy = ["--folder", str(self.folder / "copy"), "--entries", "512"]
         run(CONSOLE, *copy, *self.service, "follow", "--once")
-        self.assertEqual(duckdb.sql(stored).fetchall(), [(1, 0, 40)])
+        self.assertEqual(duckdb.sql(stored).fetchall(), [(1, 0, 1)])
 
     def test_the_timeout_ends_a_query_that_is_still_being_planned(self) -> None:
         # Each level doubles the condition that the planner moves towards the table.

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use candor_client::find::{Access, Wanted};
 use candor_client::{
     AnchorOptions, CandidateReview, ChangeOptions, Client, ClientBuilder, Config, Environment,
     ErasureTarget, Error, FieldsWithParameters, GetOptions, LedgerDirectory, LocalLedger, Lookup,
@@ -361,6 +362,43 @@ impl Connection {
                 media_type: content.media_type,
                 value: content.value,
             })
+        })
+    }
+
+    /// Reads contents under one entry for each thousand records. An erased one is `None`.
+    fn read_many<'py>(
+        &self,
+        py: Python<'py>,
+        contents: Vec<(u64, String)>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        self.run(py, async move |client: Client| {
+            let mut values = Vec::new();
+            for batch in contents.chunks(candor_ledger::batch_read::RECORDS_MAX) {
+                let wanted: Vec<_> = batch
+                    .iter()
+                    .map(|(seq, role)| Wanted::at(Seq(*seq), role))
+                    .collect();
+                let mut reader = client.content_reader();
+                reader.prefetch(Access::Search, &wanted).await?;
+
+                for (seq, role) in batch {
+                    values.push(
+                        match reader
+                            .read(Seq(*seq), role)
+                            .await
+                            .and_then(|stored| stored.whole())
+                        {
+                            Ok(content) => Some(Value {
+                                media_type: content.media_type,
+                                value: content.value,
+                            }),
+                            Err(error) if error.is_erased() => None,
+                            Err(error) => return Err(error),
+                        },
+                    );
+                }
+            }
+            Ok(values)
         })
     }
 

@@ -34,11 +34,7 @@ pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
 
     let exception = py.import("candor.errors").and_then(|errors| {
         let arguments = (describe(error), error.code(), fault, request_id);
-        let exception = errors.getattr(name)?.call1(arguments)?;
-        if error.is_erased() {
-            exception.setattr("_is_erased", true)?;
-        }
-        Ok(exception)
+        errors.getattr(name)?.call1(arguments)
     });
     match exception {
         Ok(exception) => PyErr::from_value(exception),

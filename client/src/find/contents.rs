@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use candor_ledger::entry::{Subject, tenant};
+use candor_ledger::entry::{Entry, Subject, tenant};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_records::action::Observer;
@@ -17,19 +17,17 @@ use futures::future::try_join_all;
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::record::batch_read::{Access, Wanted};
 use crate::record::packed::reader::{ContentReader, StoredContent};
 
-/// The cases that are read at once. Their reads share the cluster's commits.
-pub(super) const CONCURRENT_CASES: usize = 64;
+/// The cases whose excerpts are read at once. Their reads share the cluster's commits.
+const CONCURRENT_CASES: usize = 64;
 
 /// A longer request is parsed only if its new bytes have the phrase. Parsing each would take time
 /// that is quadratic in a conversation's length.
 const ALWAYS_PARSED_BYTES_MAX: usize = 16 * 1_024;
 
-/// How often a read is repeated after its timeout.
-const RETRIES_MAX: usize = 2;
-
-/// The first occurrence of a phrase in a case. It holds no text, so an erasure need not reach it.
+/// An occurrence of a phrase in a case. It holds no text, so an erasure need not reach it.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Hit {
@@ -62,7 +60,7 @@ pub enum NotSearched {
 
 /// A record whose contents are to be read.
 pub(super) struct Candidate {
-    pub(super) seq: Seq,
+    pub(super) entry: Entry,
     occurred: Micros,
     roles: Vec<String>,
     is_partial: bool,
@@ -132,7 +130,7 @@ impl Candidate {
 
         let observer = Observer::from_fields(&record.body.record);
         let candidate = Self {
-            seq: record.entry.seq,
+            entry: record.entry.clone(),
             occurred: record.occurred(),
             roles,
             is_partial,
@@ -142,25 +140,47 @@ impl Candidate {
     }
 }
 
-/// Reads a case's records from the oldest on, until one has the phrase. They are given newest first.
-pub(super) async fn search_case(
+/// Searches cases, whose records are given newest first. Returns the entry of the read too.
+pub(super) async fn search_cases(
     client: &Client,
     phrase: &Phrase,
-    subject: &Subject,
+    cases: &[Vec<Candidate>],
+) -> Result<(Option<Seq>, Vec<CaseResult>), Error> {
+    let wanted: Vec<_> = cases
+        .iter()
+        .flatten()
+        .map(|record| Wanted::of(&record.entry, &record.roles))
+        .collect();
+    let mut reader = client.content_reader();
+    reader.prefetch(Access::Search, &wanted).await?;
+
+    let mut results = Vec::new();
+    for records in cases {
+        results.push(search_case(&mut reader, phrase, records).await?);
+        reader.end_case();
+        // Nothing else here waits, and other tasks need this thread.
+        tokio::task::yield_now().await;
+    }
+    Ok((reader.first_entry, results))
+}
+
+/// Reads a case's records from the oldest on, until one has the phrase.
+async fn search_case(
+    reader: &mut ContentReader,
+    phrase: &Phrase,
     records: &[Candidate],
 ) -> Result<CaseResult, Error> {
-    let mut reader = client.content_reader();
     let mut result = CaseResult::default();
     let mut searched = BTreeSet::new();
     for record in records.iter().rev() {
-        let seq = record.seq;
+        let seq = record.entry.seq;
         for role in &record.roles {
             // The events of a complete stream have all of its text.
             if role == ANSWER_TEXT && !record.is_partial && searched.contains(&(seq, ANSWER)) {
                 continue;
             }
 
-            let found = match read_with_retries(&mut reader, seq, role).await {
+            let found = match reader.read(seq, role).await {
                 Ok(content) => {
                     let repeats_searched = REQUESTS.contains(&role.as_str())
                         && content
@@ -176,7 +196,7 @@ pub(super) async fn search_case(
             match found {
                 Ok(Some(location)) => {
                     result.hit = Some(Hit {
-                        subject: subject.clone(),
+                        subject: record.entry.subject.clone(),
                         seq,
                         occurred: record.occurred,
                         role: role.clone(),
@@ -220,20 +240,6 @@ fn search_content(
     Ok(phrase.find(&text))
 }
 
-async fn read_with_retries(
-    reader: &mut ContentReader,
-    seq: Seq,
-    role: &str,
-) -> Result<StoredContent, Error> {
-    let mut retries = 0;
-    loop {
-        match reader.read(seq, role).await {
-            Err(error) if error.is_transient() && retries < RETRIES_MAX => retries += 1,
-            result => return result,
-        }
-    }
-}
-
 impl Client {
     /// Reads the words around each hit anew, and leaves out the hits that were erased meanwhile.
     ///
@@ -250,8 +256,14 @@ impl Client {
     }
 
     async fn read_excerpt(&self, hit: &Hit) -> Result<Option<(Hit, Excerpt)>, Error> {
-        let content = match read_with_retries(&mut self.content_reader(), hit.seq, &hit.role).await
-        {
+        let mut reader = self.content_reader();
+        reader
+            .prefetch(
+                Access::View(&hit.subject),
+                &[Wanted::at(hit.seq, &hit.role)],
+            )
+            .await?;
+        let content = match reader.read(hit.seq, &hit.role).await {
             Err(error) if error.is_erased() => return Ok(None),
             content => content?.whole()?,
         };

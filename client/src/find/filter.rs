@@ -14,7 +14,9 @@ use super::id::IdQuery;
 use crate::client::Client;
 use crate::error::Error;
 use crate::range::RangeItem;
-use crate::record::search::{NextPage, SEARCHED_KINDS, SearchPage, expand_searches, spellings};
+use crate::record::search::{
+    NextPage, PAGE_SIZE, SEARCHED_KINDS, SearchPage, expand_searches, spellings,
+};
 use crate::request::record::Search;
 use crate::response::recorded::Recorded;
 
@@ -57,8 +59,8 @@ pub struct RecordList {
 }
 
 /// A filter, with its names as the ledger stores them.
-pub(super) struct ResolvedFilter<'f> {
-    filter: &'f RecordFilter,
+pub(super) struct ResolvedFilter {
+    filter: RecordFilter,
     /// The searches of which an entry must match one.
     alternatives: Vec<Alternative>,
 }
@@ -74,7 +76,7 @@ impl RecordFilter {
         self.search != Search::default() || self.observed_model.is_some()
     }
 
-    pub(super) async fn resolve(&self, client: &Client) -> Result<ResolvedFilter<'_>, Error> {
+    pub(super) async fn resolve(&self, client: &Client) -> Result<ResolvedFilter, Error> {
         let mut alternatives = Vec::new();
         let mut rest = self.search.clone();
         let mut observed_model = self.observed_model.clone();
@@ -98,20 +100,42 @@ impl RecordFilter {
             }
         }
         Ok(ResolvedFilter {
-            filter: self,
+            filter: self.clone(),
             alternatives,
         })
     }
 }
 
-impl ResolvedFilter<'_> {
+impl ResolvedFilter {
     /// Returns the first page of the entries that may match, and whether an index has the ID.
-    pub(super) async fn first_page(&self, client: &Client) -> Result<(SearchPage, bool), Error> {
-        let before = self.filter.before;
+    pub(super) async fn first_page(
+        &self,
+        client: &Client,
+        before: Option<Seq>,
+        size: u32,
+    ) -> Result<(SearchPage, bool), Error> {
+        let period = match (self.filter.from, self.filter.to) {
+            (None, None) => None,
+            (from, to) => Some(from.unwrap_or_default()..=to.unwrap_or(Micros::MAX)),
+        };
+        let find = |searches: Vec<Search>| {
+            client.find_from(
+                NextPage::new(searches)
+                    .with_page_size(size)
+                    .with_period(period.clone()),
+                before,
+            )
+        };
+
         if let Some(id) = &self.filter.id {
-            let page = client
-                .find_from(NextPage::new(id.indexed_searches()), before)
-                .await?;
+            let mut searches = id.indexed_searches();
+            searches.extend(id.reference_searches());
+            match find(searches).await {
+                Err(error) if error.is_unimplemented() => {}
+                page => return Ok((page?, true)),
+            }
+
+            let page = find(id.indexed_searches()).await?;
             if !page.entries.is_empty() || page.next.is_some() {
                 return Ok((page, true));
             }
@@ -128,14 +152,11 @@ impl ResolvedFilter<'_> {
             kinds.extend(self.filter.known_kinds.iter().filter(is_custom).cloned());
             expand_searches(&mut searches, &kinds, |search| &mut search.kind);
         }
-        Ok((
-            client.find_from(NextPage::new(searches), before).await?,
-            false,
-        ))
+        Ok((find(searches).await?, false))
     }
 
     pub(super) fn matches(&self, item: &Recorded) -> bool {
-        let filter = self.filter;
+        let filter = &self.filter;
         let occurred = item.occurred();
         filter.from.is_none_or(|from| from <= occurred)
             && filter.to.is_none_or(|to| occurred <= to)
@@ -165,7 +186,7 @@ impl Alternative {
 }
 
 impl Client {
-    /// Returns up to `limit` matches. For an ID or a key that no index has, it examines up to
+    /// Returns up to `limit` matches. For an ID or a key that older nodes do not index, it examines up to
     /// `scanned_max` records.
     ///
     /// # Errors
@@ -178,7 +199,8 @@ impl Client {
         scanned_max: usize,
     ) -> Result<RecordList, Error> {
         let resolved = filter.resolve(self).await?;
-        let (mut page, is_indexed) = resolved.first_page(self).await?;
+        let size = u32::try_from(limit).unwrap_or(u32::MAX).min(PAGE_SIZE) + 1;
+        let (mut page, is_indexed) = resolved.first_page(self, filter.before, size).await?;
         let is_scan = filter.id.is_some() && !is_indexed;
         let mut list = RecordList {
             size: page.checkpoint.as_ref().map(|checkpoint| checkpoint.size()),

@@ -7,9 +7,10 @@ use candor_ledger::digest::{TaggedDigest, sha3_256, sha256_parts};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::fingerprint::name_problem;
 use candor_ledger::rules::id_name;
+use candor_ledger::search_names;
 use candor_records::names;
 use candor_records::schema::{Field, Text, field};
-use candor_records::view::{Record, value_text};
+use candor_records::view::Record;
 
 use crate::client::Client;
 use crate::request::key_ring::KeyRing;
@@ -17,18 +18,6 @@ use crate::request::record::Search;
 
 /// The fields that stand for a caller's API key.
 pub const API_KEY_FIELDS: &[Field<Text>] = &[field::API_KEY_ID.text(), field::CREDENTIAL_PSEUDONYM];
-
-/// A permanent field whose name ends so holds an ID, also if it is a custom one.
-const ID_SUFFIX: &str = "_id";
-
-const OTHER_ID_FIELDS: [&str; 6] = [
-    field::CONVERSATION.name(),
-    field::EXPLANATION_REF.name(),
-    field::MCP_SESSION.name(),
-    field::REFERENCE.name(),
-    field::SAME_CALL_AS.name(),
-    field::USER_PSEUDONYM.name(),
-];
 
 /// The stored forms of what somebody typed. It has no `Debug`, because that may be an API key.
 #[derive(Clone)]
@@ -116,11 +105,8 @@ impl IdQuery {
 
     /// Returns the name of the field in which a record has the ID.
     pub fn id_field<'e>(&self, entry: &'e Entry) -> Option<&'e str> {
-        let has_id = |(name, value): &(&str, &Value)| {
-            (name.ends_with(ID_SUFFIX) || OTHER_ID_FIELDS.contains(name))
-                && self.ids.contains(&*value_text(value))
-        };
-        let (name, _) = Record::of(entry)?.body.record.iter().find(has_id)?;
+        let (name, _) = search_names::ids(&Record::of(entry)?.body.record)
+            .find(|(_, id)| self.ids.contains(&**id))?;
         Some(name)
     }
 
@@ -144,7 +130,20 @@ impl IdQuery {
             .collect()
     }
 
-    /// Returns the searches for those kinds of ID that the nodes index.
+    /// Returns the values of which a matching record has one.
+    pub fn values(&self) -> impl Iterator<Item = &str> {
+        self.ids.iter().chain(&self.key_digests).map(String::as_str)
+    }
+
+    /// Returns the searches for the other kinds of ID, and for the key.
+    pub(super) fn reference_searches(&self) -> impl Iterator<Item = Search> {
+        self.values().map(|value| Search {
+            trace_id: Some(search_names::reference(value)),
+            ..Search::default()
+        })
+    }
+
+    /// Returns the searches for those kinds of ID that nodes of every version index.
     pub(super) fn indexed_searches(&self) -> Vec<Search> {
         let mut searches = Vec::new();
         for id in self.ids.iter().filter(|id| name_problem(id).is_none()) {

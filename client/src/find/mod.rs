@@ -4,8 +4,12 @@ mod contents;
 mod filter;
 mod id;
 mod phrase;
+mod selection;
 
 pub use contents::{Hit, NotSearched};
 pub use filter::{RecordFilter, RecordList};
 pub use id::{API_KEY_FIELDS, IdQuery};
-pub use phrase::{PhraseReport, PhraseSearch, RECORDS_DEFAULT};
+pub use phrase::{PhraseReport, PhraseSearch};
+
+pub use crate::record::batch_read::{Access, Wanted};
+pub use crate::record::readers::Reader;

@@ -1,220 +1,214 @@
-//! The phrase search: selects records, records the search, and reads their cases, newest first.
+//! The phrase search: reads records in batches, newest first, on all cores.
 //!
 //! The phrase never leaves this process, and no result holds it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_records::phrase::Phrase;
-use candor_records::schema::{Count, Field, RecordFields, RecordKind, Text, field};
-use candor_records::view::Record;
-use futures::stream::{FuturesOrdered, StreamExt as _};
+use futures::FutureExt as _;
+use futures::future::RemoteHandle;
 
-use super::contents::{CONCURRENT_CASES, Candidate, Hit, NotSearched, search_case};
+use super::contents::{Candidate, CaseResult, Hit, NotSearched, search_cases};
 use super::filter::RecordFilter;
+use super::selection::{Batch, Selection, end_position};
 use crate::client::Client;
 use crate::error::Error;
-use crate::record::search::AHEAD_MAX_MICROS;
-use crate::request::options::ChangeOptions;
-use crate::request::record::NewRecord;
 
-/// The number of records that a search reads unless it is given another limit.
-pub const RECORDS_DEFAULT: usize = 10_000;
+/// The unfinished cases that a search remembers. Beyond that, it may count one twice.
+const OPEN_CASES_MAX: usize = 200_000;
 
-/// The subject of the records of searches.
-const SEARCHES_CASE: &str = "candor-searches";
+/// A batch, the entry of its read, and the result for each of its cases.
+type Searched = (Batch, Option<Seq>, Vec<CaseResult>);
 
-const SEARCHED_CASES: Field<Count> = Field::new("searched_cases");
-const SEARCHED_FROM: Field<Text> = Field::new("searched_from");
-const SEARCHED_TO: Field<Text> = Field::new("searched_to");
-
-/// A search for a phrase in the contents of records.
+/// A search for a phrase in the contents of records. Dropping it stops it.
 pub struct PhraseSearch {
-    phrase: Phrase,
-    filter: RecordFilter,
-    records_max: usize,
+    client: Client,
+    phrase: Arc<Phrase>,
+    selection: Selection,
     hits_max: usize,
+    running: VecDeque<RemoteHandle<Result<Searched, Error>>>,
+    batches: usize,
+    /// The counted cases that have older entries.
+    open_cases: BTreeSet<Subject>,
+    cases_with_hit: BTreeSet<Subject>,
+    started: Instant,
+    newest: Seq,
+    oldest: Option<Seq>,
+    report: PhraseReport,
 }
 
 /// The state of a search. It is true at any moment, so it also describes one that was interrupted.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct PhraseReport {
-    /// The number of records that were selected for reading.
-    pub selected: usize,
-    /// The number of those whose cases are finished.
+    /// The number of finished records.
     pub searched: usize,
-    /// The number of finished cases.
+    /// The number of their cases.
     pub cases: usize,
-    /// One hit for each case that has the phrase, newest case first. Hits in spans and logs come
-    /// last, because they often repeat a conversation that a proxy has recorded.
+    /// One hit for each case that has the phrase, newest case first. Within a batch, hits in spans
+    /// and logs come last, because they often repeat a conversation that a proxy has recorded.
     pub hits: Vec<Hit>,
     /// The numbers of records that could not be searched completely.
     pub not_searched: BTreeMap<NotSearched, usize>,
     /// The position before which matching records remain, as [`RecordFilter::before`] takes it.
     pub unsearched_before: Option<Seq>,
-    /// The record of the search. Without the right to append, only its reads are recorded.
+    /// The entry of the first batch.
     pub entry: Option<Seq>,
+    /// An estimate of the part that is done.
+    pub percent: u64,
+    /// An estimate of the time that the rest takes.
+    pub remaining: Option<Duration>,
 }
 
 impl PhraseSearch {
-    /// Creates a search that ends after `records_max` records, or `hits_max` cases with the phrase.
-    pub fn new(phrase: Phrase, filter: RecordFilter, records_max: usize, hits_max: usize) -> Self {
-        Self {
-            phrase,
-            filter,
-            records_max,
-            hits_max,
-        }
-    }
-
-    /// Runs the search, and calls `publish` whenever `report` has changed. Dropping the future
-    /// stops it.
+    /// Starts a search that ends after `records_max` records, or `hits_max` cases with the phrase.
     ///
     /// # Errors
     /// [`Error::Field`] if the token may not read contents. See [`Error`] for the rest.
-    pub async fn run(
-        self,
+    pub async fn start(
         client: &Client,
-        report: &mut PhraseReport,
-        mut publish: impl FnMut(&PhraseReport) + Send,
-    ) -> Result<(), Error> {
+        phrase: Phrase,
+        filter: &RecordFilter,
+        records_max: usize,
+        hits_max: usize,
+    ) -> Result<Self, Error> {
         // Nodes of 0.1.0 do not tell the rights. Like all nodes, they enforce them on each read.
         let caller = client.caller().await?;
-        if caller
-            .as_ref()
-            .is_some_and(|caller| !caller.may("read") && !caller.may("audit"))
-        {
+        if caller.is_some_and(|caller| !caller.may("read") && !caller.may("audit")) {
             let problem =
                 "may not read contents: a phrase search needs the right `read` or `audit`";
             return Err(FieldError::new("token", problem).into());
         }
 
-        let (cases, beyond_limit) = Box::pin(self.select(client, report, &mut publish)).await?;
-        let mut cases = Vec::from_iter(cases);
-        cases.sort_by_key(|(_, records)| std::cmp::Reverse(end_position(records)));
-
-        let may_append = caller.is_some_and(|caller| caller.may("append") || caller.may("write"));
-        if may_append && !cases.is_empty() {
-            let recording = self.record(client, report.selected, cases.len());
-            report.entry = Some(Box::pin(recording).await?);
-        }
-
-        let mut original_hits = 0;
-        let mut waiting = cases.iter();
-        let mut running = FuturesOrdered::new();
-        for (_, records) in &cases {
-            report.unsearched_before = end_position(records);
-            publish(report);
-            if report.hits.len() == self.hits_max {
-                return Ok(());
-            }
-
-            // Reads are permanent, and those ahead of the last hit are wasted. So at first no more
-            // cases are read at once than may be hits, and more only as they turn out to be none.
-            let missing_hits = self.hits_max - report.hits.len();
-            let misses = report.cases - report.hits.len();
-            let window = missing_hits.max(misses).min(CONCURRENT_CASES);
-            for (subject, records) in waiting.by_ref().take(window.saturating_sub(running.len())) {
-                running.push_back(search_case(client, &self.phrase, subject, records));
-            }
-            let result = running
-                .next()
-                .await
-                .expect("invariant: each case is started before it is awaited")?;
-
-            report.cases += 1;
-            report.searched += records.len();
-            if records.iter().all(|record| record.is_report) {
-                report.hits.extend(result.hit);
-            } else if let Some(hit) = result.hit {
-                report.hits.insert(original_hits, hit);
-                original_hits += 1;
-            }
-            for (_, reason) in result.not_searched {
-                *report.not_searched.entry(reason).or_default() += 1;
-            }
-        }
-
-        report.unsearched_before = beyond_limit;
-        publish(report);
-        Ok(())
+        let selection = Box::pin(Selection::start(client, filter, records_max)).await?;
+        Ok(Self {
+            client: client.clone(),
+            phrase: Arc::new(phrase),
+            hits_max,
+            running: VecDeque::new(),
+            batches: 0,
+            open_cases: BTreeSet::new(),
+            cases_with_hit: BTreeSet::new(),
+            started: Instant::now(),
+            newest: selection.position().unwrap_or_default(),
+            oldest: None,
+            report: PhraseReport {
+                unsearched_before: selection.position(),
+                ..PhraseReport::default()
+            },
+            selection,
+        })
     }
 
-    /// Returns the records to read by case, and the position at which the limit was reached.
-    async fn select(
-        &self,
-        client: &Client,
-        report: &mut PhraseReport,
-        publish: &mut (impl FnMut(&PhraseReport) + Send),
-    ) -> Result<(BTreeMap<Subject, Vec<Candidate>>, Option<Seq>), Error> {
-        let filter = self.filter.resolve(client).await?;
-        // Nothing is recorded long before it occurs.
-        let oldest = self
-            .filter
-            .from
-            .unwrap_or_default()
-            .0
-            .saturating_sub(AHEAD_MAX_MICROS);
+    pub fn report(&self) -> &PhraseReport {
+        &self.report
+    }
 
-        let mut cases: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        let (mut page, _) = filter.first_page(client).await?;
-        loop {
-            for item in page.entries.iter().filter(|item| filter.matches(item)) {
-                let Some(record) = Record::of(&item.entry) else {
-                    continue;
-                };
-                let (candidate, missing) = Candidate::from_record(client, record);
-                if let Some(candidate) = candidate {
-                    if report.selected == self.records_max {
-                        return Ok((cases, end_position(&[candidate])));
-                    }
-                    report.selected += 1;
-                    cases
-                        .entry(item.entry.subject.clone())
-                        .or_default()
-                        .push(candidate);
+    /// Returns whether it has found as many cases as it should.
+    pub fn has_all_hits(&self) -> bool {
+        self.report.hits.len() >= self.hits_max
+    }
+
+    /// Adds the next batch to the report, or returns `false` at the end. If this is cancelled or
+    /// fails, only the report is of further use.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn advance(&mut self) -> Result<bool, Error> {
+        if self.has_all_hits() {
+            return Ok(false);
+        }
+
+        // Reads are permanent, so there are none ahead until the first batch has too few hits.
+        let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        while self.running.len() <= cores.min(2 * self.batches) && self.selection.has_more() {
+            let batch = Box::pin(self.selection.next_batch()).await?;
+            self.spawn(batch);
+        }
+        if self.oldest.is_none() && self.selection.has_more() {
+            self.oldest = Some(Box::pin(self.selection.oldest(self.newest)).await?);
+        }
+
+        let Some(next) = self.running.pop_front() else {
+            return Ok(false);
+        };
+        self.add(next.await?);
+        self.estimate();
+        Ok(true)
+    }
+
+    fn spawn(&mut self, batch: Batch) {
+        let client = self.client.clone();
+        let phrase = Arc::clone(&self.phrase);
+        let search = async move {
+            let (entry, results) = search_cases(&client, &phrase, &batch.cases).await?;
+            Ok((batch, entry, results))
+        };
+        let (task, handle) = search.remote_handle();
+        tokio::spawn(task);
+        self.running.push_back(handle);
+    }
+
+    fn add(&mut self, (batch, entry, results): Searched) {
+        self.batches += 1;
+        self.report.entry = self.report.entry.or(entry);
+        self.report.unsearched_before = batch.rest;
+
+        let mut missing = batch.missing;
+        let mut original_hits = self.report.hits.len();
+        for (records, result) in batch.cases.iter().zip(results) {
+            if self.has_all_hits() {
+                self.report.unsearched_before = end_position(records);
+                break;
+            }
+
+            self.count(records);
+            missing.extend(result.not_searched.into_iter().map(|(_, reason)| reason));
+            match result.hit {
+                Some(hit) if !self.cases_with_hit.insert(hit.subject.clone()) => {}
+                Some(hit) if records.iter().all(|record| record.is_report) => {
+                    self.report.hits.push(hit);
                 }
-                if let Some(reason) = missing {
-                    *report.not_searched.entry(reason).or_default() += 1;
+                Some(hit) => {
+                    self.report.hits.insert(original_hits, hit);
+                    original_hits += 1;
                 }
+                None => {}
             }
-            publish(report);
+        }
 
-            let is_past_period = page
-                .entries
-                .last()
-                .is_some_and(|last| last.entry.time.0 < oldest);
-            match page.next {
-                Some(next) if !is_past_period => page = client.find_more(&next).await?,
-                _ => return Ok((cases, None)),
-            }
+        for reason in missing {
+            *self.report.not_searched.entry(reason).or_default() += 1;
         }
     }
 
-    /// Records the extent of the search. Nothing that was typed is in it, because no erasure of a
-    /// person would reach this record.
-    async fn record(&self, client: &Client, records: usize, cases: usize) -> Result<Seq, Error> {
-        let count = |number| u64::try_from(number).unwrap_or(u64::MAX);
-        let fields = RecordFields::new(RecordKind::ContentSearch)
-            .with(field::ENTRIES, count(records))
-            .with(SEARCHED_CASES, count(cases))
-            .with_optional(SEARCHED_FROM, self.filter.from.map(|time| time.to_string()))
-            .with_optional(SEARCHED_TO, self.filter.to.map(|time| time.to_string()));
-
-        let names: Vec<_> = fields.clone().into_json().keys().cloned().collect();
-        let record = NewRecord::typed(Subject::Decision(SEARCHES_CASE.to_owned()), fields)?;
-        let client = client.clone().with_permanent_fields(&names);
-        Ok(client
-            .add_record(record, ChangeOptions::default())
-            .await?
-            .seq())
+    fn count(&mut self, records: &[Candidate]) {
+        self.report.searched += records.len();
+        let Some(Candidate { entry: oldest, .. }) = records.last() else {
+            return;
+        };
+        if !self.open_cases.remove(&oldest.subject) {
+            self.report.cases += 1;
+        }
+        if oldest.subject_prev.is_some() && self.open_cases.len() < OPEN_CASES_MAX {
+            self.open_cases.insert(oldest.subject.clone());
+        }
     }
-}
 
-/// Returns the position after the newest of the records.
-fn end_position(records: &[Candidate]) -> Option<Seq> {
-    Some(Seq(records.first()?.seq.0 + 1))
+    fn estimate(&mut self) {
+        let Some((position, oldest)) = self.report.unsearched_before.zip(self.oldest) else {
+            return;
+        };
+        let done = self.newest.0.saturating_sub(position.0).max(1);
+        let left = position.0.saturating_sub(oldest.0);
+        let millis = self.started.elapsed().as_millis() * u128::from(left) / u128::from(done);
+        self.report.percent = done * 100 / (done + left);
+        self.report.remaining = u64::try_from(millis).ok().map(Duration::from_millis);
+    }
 }

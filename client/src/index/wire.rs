@@ -103,6 +103,13 @@ pub struct PeriodRequest {
     /// The models whose own entries to list.
     #[prost(message, repeated, tag = "5")]
     pub models: Vec<WireModel>,
+    /// Whether the proof is for a case file. Its events are then only counted, and the service keeps
+    /// its runs for the requests that follow.
+    #[prost(bool, tag = "6")]
+    pub for_case_file: bool,
+    /// In those requests, the `to` of the first response.
+    #[prost(uint64, optional, tag = "7")]
+    pub to: Option<u64>,
 }
 
 /// The entries of a case from one position on.
@@ -164,11 +171,13 @@ impl PeriodRequest {
         let period = Micros(self.events.since)..=Micros(self.events.until);
         let all = Selector::new(None, None, None).bounds(tenant, &period);
         let (first, last) = all.into_inner();
-        let mut bounds = vec![
-            (Seq(0), first..=first),
-            (Seq(0), last..=last),
-            (Seq(0), self.events.bounds(tenant)),
-        ];
+        let mut bounds = vec![(Seq(0), first..=first), (Seq(0), last..=last)];
+        let selected = self.events.bounds(tenant);
+        if self.for_case_file {
+            bounds.extend([*selected.start(), *selected.end()].map(|end| (Seq(0), end..=end)));
+        } else {
+            bounds.push((Seq(0), selected));
+        }
 
         for case in &self.cases {
             bounds.push(named(&Name::decision(&case.id), Seq(case.from)));

@@ -10,19 +10,16 @@ use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_proto::ErrorCode;
 use candor_records::view::Record;
-use futures::{StreamExt as _, stream};
+use futures::StreamExt as _;
 
+use super::batch_read::{Access, Wanted};
 use super::content::Purpose;
-use super::packed::reader::open_key;
+use super::packed::reader::{ContentReader, open_key};
 use crate::anchor::AnchorOptions;
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::privacy::OpenError;
-use crate::response::recorded::RecordContent;
 use crate::response::trail::AuditTrail;
-
-/// The records that are fetched at once. Each read waits for its entry, and many share a commit.
-const CONCURRENT_RECORDS: usize = 24;
 
 /// More stored bytes than this do not fit into a file, which has them in base64.
 const STORED_LEN_MAX: usize = EVIDENCE_LEN_MAX / 4 * 3;
@@ -38,16 +35,6 @@ pub struct ExportedContents {
     /// Why others are missing, such as a lost tenant key.
     pub failures: Vec<Error>,
 }
-
-/// The read that records an export, and the key that it has fetched.
-struct FirstRead {
-    entry: Seq,
-    record: Seq,
-    key: RecordContent,
-}
-
-/// A record, with the roles of the contents to fetch.
-type Wanted<'e> = (&'e Entry, Vec<&'e str>);
 
 impl Client {
     /// Returns evidence that also proves the contents of a subject's records, such as prompts and
@@ -67,8 +54,8 @@ impl Client {
         if let Some(first) = self.record_export(&wanted(&trail, |_| true)?).await? {
             // The file ends with that entry, so that nobody can cut off its last turn unnoticed.
             trail = self.auditlog(&trail.subject.to_string()).await?;
-            trail.entries.retain(|event| event.entry.seq <= first.entry);
-            exported = self.fetch_all(&wanted(&trail, |_| true)?, &first).await?;
+            trail.entries.retain(|event| event.entry.seq <= first);
+            exported = self.fetch_all(&trail, &wanted(&trail, |_| true)?).await?;
         }
         if let Some(failure) = exported.failures.into_iter().next() {
             return Err(failure);
@@ -99,7 +86,7 @@ impl Client {
         let wanted = wanted(trail, |seq| shown.contains(&seq))?;
         let mut nothing = ExportedContents::default();
         match self.record_export(&wanted).await {
-            Ok(Some(first)) => return self.fetch_all(&wanted, &first).await,
+            Ok(Some(_)) => return self.fetch_all(trail, &wanted).await,
             Ok(None) => {}
             Err(error) if affects_one_record(&error) => nothing.failures.push(error),
             Err(error) => return Err(error),
@@ -107,18 +94,12 @@ impl Client {
         Ok(nothing)
     }
 
-    /// Reads the first key that the caller may read, if there is one.
-    async fn record_export(&self, wanted: &[Wanted<'_>]) -> Result<Option<FirstRead>, Error> {
+    /// Reads the first key that the caller may read, if there is one, and returns the entry of that.
+    async fn record_export(&self, wanted: &[Wanted<'_>]) -> Result<Option<Seq>, Error> {
         let mut result = Ok(None);
-        for (record, _) in wanted {
+        for record in wanted {
             match Box::pin(self.read_for(Purpose::Export, record.seq, KEY_ROLE)).await {
-                Ok((read, key)) => {
-                    return Ok(Some(FirstRead {
-                        entry: read.seq,
-                        record: record.seq,
-                        key,
-                    }));
-                }
+                Ok((read, _)) => return Ok(Some(read.seq)),
                 Err(error) if affects_one_record(&error) => result = Err(error),
                 Err(error) => return Err(error),
             }
@@ -128,23 +109,20 @@ impl Client {
 
     async fn fetch_all(
         &self,
+        trail: &AuditTrail,
         wanted: &[Wanted<'_>],
-        first: &FirstRead,
     ) -> Result<ExportedContents, Error> {
-        let mut fetches = Vec::new();
-        for (entry, roles) in wanted {
-            fetches.push(async move {
-                (
-                    *entry,
-                    Box::pin(self.fetch_record(entry.seq, roles, first)).await,
-                )
-            });
-        }
+        let mut reader = self.content_reader();
+        reader
+            .prefetch(Access::View(&trail.subject), wanted)
+            .await?;
 
         let mut exported = ExportedContents::default();
-        let mut results = stream::iter(fetches).buffered(CONCURRENT_RECORDS);
-        while let Some((entry, result)) = results.next().await {
-            match result {
+        for record in wanted {
+            let Some(entry) = record.entry else {
+                continue;
+            };
+            match Box::pin(self.fetch_record(&reader, record.seq, &record.roles)).await {
                 Ok(record) => exported.add(entry, record),
                 Err(error) if affects_one_record(&error) => exported.failures.push(error),
                 Err(error) => return Err(error),
@@ -155,15 +133,11 @@ impl Client {
 
     async fn fetch_record(
         &self,
+        reader: &ContentReader,
         seq: Seq,
-        roles: &[&str],
-        first: &FirstRead,
+        roles: &[String],
     ) -> Result<DisclosedRecord, Error> {
-        let stored_key = if first.record == seq {
-            first.key.clone()
-        } else {
-            self.read_stored(seq, KEY_ROLE).await?.1
-        };
+        let (_, stored_key) = reader.read_stored(seq, KEY_ROLE).await?;
         let secret = open_key(self, seq, stored_key)?
             .disclosable_secret(self.inner.tenant_key.as_deref())
             .ok_or(Error::NotOpened {
@@ -173,8 +147,8 @@ impl Client {
 
         let mut stored = BTreeMap::new();
         for role in roles {
-            let (_, content) = self.read_stored(seq, role).await?;
-            stored.insert((*role).to_owned(), content.value.into());
+            let (_, content) = reader.read_stored(seq, role).await?;
+            stored.insert(role.clone(), content.value.into());
         }
         Ok(DisclosedRecord::new(seq, secret, stored))
     }
@@ -220,7 +194,7 @@ fn wanted(
             }
         }
         if !roles.is_empty() {
-            wanted.push((record.entry, roles));
+            wanted.push(Wanted::of(record.entry, roles));
         }
     }
 

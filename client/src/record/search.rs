@@ -8,6 +8,7 @@ use std::sync::Arc;
 use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::{self, Index};
+use candor_ledger::search_names;
 use candor_ledger::time::Micros;
 use candor_proto::audit_v1::Proof;
 use candor_proto::{ErrorCode, record_v1 as wire};
@@ -24,7 +25,7 @@ use crate::response::recorded::Recorded;
 use crate::transport::endpoint::NodeChannel;
 use crate::verify::entry::verify_entry;
 
-/// The kinds that a search by time alone covers. The nodes have no index by time.
+/// The kinds that a search by time alone covers.
 pub const SEARCHED_KINDS: &[&str] = &[
     "access",
     "agent",
@@ -44,11 +45,8 @@ pub const SEARCHED_KINDS: &[&str] = &[
     "user_prompt",
 ];
 
-/// How far a stated time may be ahead of its entry's for a search by time to find it: one day.
-pub(crate) const AHEAD_MAX_MICROS: u64 = 86_400_000_000;
-
 /// Entries requested per page.
-const PAGE_SIZE: u32 = 500;
+pub(crate) const PAGE_SIZE: u32 = 500;
 
 /// Maximum concurrent requests of one search.
 const REQUESTS_MAX: usize = 16;
@@ -81,7 +79,7 @@ pub struct NextPage {
     size: u32,
     /// Further names in the trace index, of which entries must have one. The client applies them.
     filter: Option<Vec<String>>,
-    /// The times at which entries must have occurred. The client applies them.
+    /// The times at which entries must have occurred. Nodes up to 0.3.0 leave that to the client.
     period: Option<RangeInclusive<Micros>>,
 }
 
@@ -139,8 +137,12 @@ impl NextPage {
     }
 
     /// Sets the size of this page only.
-    pub(super) fn with_page_size(self, size: u32) -> Self {
+    pub(crate) fn with_page_size(self, size: u32) -> Self {
         Self { size, ..self }
+    }
+
+    pub(crate) fn with_period(self, period: Option<RangeInclusive<Micros>>) -> Self {
+        Self { period, ..self }
     }
 
     pub(super) fn with_trace_filter(self, names: Vec<String>) -> Self {
@@ -192,8 +194,7 @@ impl Client {
     }
 
     /// Like [`Client::find_records`], for the entries that [occurred](Recorded::occurred) in a
-    /// period. A search without criteria covers [`SEARCHED_KINDS`]. It reads back only to a day
-    /// before the period, because nothing is recorded long before it occurs.
+    /// period. A search without criteria covers [`SEARCHED_KINDS`].
     ///
     /// # Errors
     /// See [`Client::find_records`].
@@ -266,9 +267,7 @@ impl Client {
             let drained = cursors
                 .iter_mut()
                 .filter(|cursor| cursor.fetched.is_empty());
-            let requests: Vec<_> = drained
-                .map(|cursor| self.advance(cursor, page.size))
-                .collect();
+            let requests: Vec<_> = drained.map(|cursor| self.advance(cursor, page)).collect();
             try_join_all(requests).await?;
         }
 
@@ -285,9 +284,11 @@ impl Client {
             .filter_map(|cursor| cursor.checkpoint.clone());
         let mut has_more = next.has_more();
         if let Some(period) = &page.period {
-            let oldest = Micros(period.start().0.saturating_sub(AHEAD_MAX_MICROS));
-            has_more &= entries.last().is_none_or(|last| last.entry.time >= oldest);
-            entries.retain(|item| item.entry.time >= oldest && period.contains(&item.occurred()));
+            // Nothing is recorded before it occurs.
+            has_more &= entries
+                .last()
+                .is_none_or(|last| last.entry.time >= *period.start());
+            entries.retain(|item| period.contains(&item.occurred()));
         }
 
         Ok(SearchPage {
@@ -372,7 +373,24 @@ impl Client {
     }
 
     /// Fetches a cursor's next page, if it has one.
-    async fn advance(&self, cursor: &mut SearchCursor, size: u32) -> Result<(), Error> {
+    async fn advance(&self, cursor: &mut SearchCursor, page: &NextPage) -> Result<(), Error> {
+        match self
+            .fetch_page(cursor, page.size, page.period.as_ref())
+            .await
+        {
+            Err(error) if error.is_unimplemented() && page.period.is_some() => {
+                self.fetch_page(cursor, page.size, None).await
+            }
+            result => result,
+        }
+    }
+
+    async fn fetch_page(
+        &self,
+        cursor: &mut SearchCursor,
+        size: u32,
+        period: Option<&RangeInclusive<Micros>>,
+    ) -> Result<(), Error> {
         let inner = &*self.inner;
         let search = &cursor.search;
         let known = cursor.checkpoint.as_ref();
@@ -382,12 +400,23 @@ impl Client {
 
         let send = |channel: NodeChannel, _| {
             let channel = channel.announcing(known);
-            let request = channel.request(wire::FindRequest {
+            let find = wire::FindRequest {
                 page_token: token.clone(),
                 known_size: channel.known_size(),
                 ..to_wire(search, size)
-            });
-            async move { channel.records().find(request).await }
+            };
+            async move {
+                // An older node would find nothing under a newer name. This way, it refuses.
+                if period.is_none() && !search_names::is_name(&find.trace_id) {
+                    return channel.records().find(channel.request(find)).await;
+                }
+                let request = channel.request(wire::SearchRequest {
+                    find: Some(find),
+                    from: period.map(|period| period.start().0),
+                    to: period.map(|period| period.end().0),
+                });
+                Box::pin(channel.reads().search(request)).await
+            }
         };
 
         let verify = |channel: NodeChannel, _, response: wire::FindResponse| async move {

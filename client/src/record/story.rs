@@ -14,7 +14,7 @@ use crate::response::trail::AuditTrail;
 
 impl Client {
     /// Builds the timeline of everything recorded about a decision. With `with_contents`, it also
-    /// reads the contents, and each read is recorded in the ledger. Of a streamed response it reads
+    /// reads the contents, which the ledger records. Of a streamed response it reads
     /// the text, `answer_text`, and not the events. The ID in a gateway's response leads to the
     /// conversation that its call joined.
     ///

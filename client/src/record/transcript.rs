@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
-use candor_ledger::entry::{Body, RecordAdd};
+use candor_ledger::entry::{Body, Subject};
 use candor_ledger::ids::Seq;
 use candor_proto::ErrorCode;
-use candor_records::packing::Form;
 use candor_records::schema::field;
 use candor_records::transcript::{self, Builder, Content, Transcript, UNREADABLE_PREFIX, role};
 use candor_records::view::Record;
 
+use super::batch_read::{Access, Wanted};
 use super::packed::reader::ContentReader;
 use crate::client::Client;
 use crate::error::Error;
@@ -19,11 +19,8 @@ use crate::response::recorded::RecordContent;
 use crate::response::story::Story;
 use crate::response::trail::AuditTrail;
 
-/// The contents that are fetched at once.
-const BATCH_CONTENTS: usize = 32;
-
 impl Client {
-    /// Reads a case's contents, and returns its transcript. The ledger records each read.
+    /// Reads a case's contents, and returns its transcript. The ledger records the view.
     ///
     /// The story gets the contents that the transcript does not show. It also gets the others, up
     /// to `raw_len_max` bytes, because the requests of a long conversation may not fit in memory.
@@ -117,38 +114,29 @@ impl Client {
 /// Reads the contents that a case still has.
 struct CaseReader<'t> {
     reader: ContentReader,
-    records: BTreeMap<Seq, &'t RecordAdd>,
+    subject: &'t Subject,
     erased: BTreeSet<[u8; 32]>,
-    /// The contents that are still to be read, in order.
-    queue: VecDeque<(Seq, String)>,
-    /// The contents and keys that were fetched ahead. Each read is permanent, so none is repeated.
-    prefetched: BTreeSet<(Seq, String)>,
-    read_count: usize,
+    /// The records that are still to be read, in order.
+    queue: VecDeque<Wanted<'t>>,
+    /// The number of those, from the first on, that are fetched.
+    prefetched: usize,
 }
 
 impl<'t> CaseReader<'t> {
     fn new(client: &Client, trail: &'t AuditTrail) -> Self {
-        let mut records = BTreeMap::new();
-        let mut erased = BTreeSet::new();
-        for event in &trail.entries {
-            match &event.entry.body {
-                Body::RecordAdd(record) => {
-                    records.insert(event.entry.seq, &**record);
-                }
-                Body::Erase(erase) => {
-                    erased.insert(erase.digest);
-                }
-                _ => {}
-            }
-        }
-
+        let erased = trail
+            .entries
+            .iter()
+            .filter_map(|event| match &event.entry.body {
+                Body::Erase(erase) => Some(erase.digest),
+                _ => None,
+            });
         Self {
             reader: client.content_reader(),
-            records,
-            erased,
+            subject: &trail.subject,
+            erased: erased.collect(),
             queue: VecDeque::new(),
-            prefetched: BTreeSet::new(),
-            read_count: 0,
+            prefetched: 0,
         }
     }
 
@@ -162,46 +150,37 @@ impl<'t> CaseReader<'t> {
         contents.contains_key(role) && !is_erased(role) && !is_erased(KEY_ROLE)
     }
 
-    fn enqueue(&mut self, record: Record<'_>, skipped_role: Option<&str>) {
-        for role in record.body.content.keys() {
-            if role != KEY_ROLE && skipped_role != Some(role) && self.has(record, role) {
-                self.queue.push_back((record.entry.seq, role.clone()));
-            }
-        }
-    }
-
-    async fn prefetch(&mut self) {
-        let mut wanted = Vec::new();
-        for (seq, role) in self.queue.iter().take(BATCH_CONTENTS) {
-            // The reader would fetch the bases one by one.
-            for seq in std::iter::successors(Some(*seq), |seq| self.base(*seq, role)) {
-                wanted.extend([(seq, role.clone()), (seq, KEY_ROLE.to_owned())]);
-            }
-        }
-        wanted.retain(|item| self.prefetched.insert(item.clone()));
-        self.reader.prefetch(wanted).await;
-    }
-
-    /// Returns the earlier record from which a content copies, if the trail has that.
-    fn base(&self, seq: Seq, role: &str) -> Option<Seq> {
-        let content = self.records.get(&seq)?.content.get(role)?;
-        let (_, Form::Packed(base)) = Form::parse(&content.media_type) else {
-            return None;
+    fn enqueue(&mut self, record: Record<'t>, skipped_role: Option<&str>) {
+        let is_wanted = |role: &&String| {
+            *role != KEY_ROLE && skipped_role != Some(role) && self.has(record, role)
         };
-        base.filter(|base| *base < seq && self.records.contains_key(base))
+        let wanted = Wanted::of(record.entry, record.body.content.keys().filter(is_wanted));
+        if !wanted.roles.is_empty() {
+            self.queue.push_back(wanted);
+        }
     }
 
-    /// Reads a record's contents from the front of the queue.
+    /// Reads a record's contents, if it is at the front of the queue.
     async fn read(&mut self, seq: Seq) -> Result<Vec<(String, RecordContent)>, Error> {
         let mut contents = Vec::new();
-        while let Some((_, role)) = self.queue.front().filter(|(next, _)| *next == seq).cloned() {
-            // The first goes alone, so that a user without the right is refused only once.
-            if self.read_count % BATCH_CONTENTS == 1 {
-                self.prefetch().await;
-            }
-            self.queue.pop_front();
-            self.read_count += 1;
+        let Some(roles) = self
+            .queue
+            .front()
+            .filter(|next| next.seq == seq)
+            .map(|next| next.roles.clone())
+        else {
+            return Ok(contents);
+        };
+        if self.prefetched == 0 {
+            self.prefetched = self
+                .reader
+                .prefetch_some(Access::View(self.subject), self.queue.make_contiguous())
+                .await?;
+        }
+        self.prefetched -= 1;
+        self.queue.pop_front();
 
+        for role in roles {
             let stored = self.reader.read(seq, &role).await;
             let content = match stored.and_then(|stored| stored.whole()) {
                 // Its base was erased, which the timeline says.

@@ -24,6 +24,11 @@ impl Client {
         anchors: Option<&AnchorOptions>,
     ) -> Result<String, Error> {
         let mut bundle = Bundle::parse(page).map_err(cannot_renew)?;
+        if bundle.has_case_file() {
+            return Err(cannot_renew(
+                "its case file is bound to its checkpoint: make the report again",
+            ));
+        }
         let old = Head::parse_prefix(&bundle.note).map_err(cannot_renew)?;
         let outside = OutsideProofs::parse(bundle.outside.as_bytes()).map_err(cannot_renew)?;
         let checkpoint = self.checkpoint(None).await?;

@@ -7,6 +7,7 @@ use candor_ledger::canonical::{self, Object, Value};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::rules::{Index, model_name, names};
+use candor_ledger::search_names;
 use candor_records::intake::Intake;
 use candor_records::json::{Exact, ExactMembers, parse_fields};
 pub(crate) use candor_records::packing::KEY_ROLE;
@@ -319,7 +320,14 @@ impl Search {
             (Index::Kind, self.kind.clone()),
         ];
 
-        let indexed = names(entry);
+        let mut indexed = names(entry);
+        if self.trace_id.as_deref().is_some_and(search_names::is_name) {
+            indexed.extend(
+                search_names::of(entry)
+                    .into_iter()
+                    .map(|name| (Index::Trace, name)),
+            );
+        }
         wanted
             .into_iter()
             .all(|(index, name)| name.is_none_or(|name| indexed.contains(&(index, name))))

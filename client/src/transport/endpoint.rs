@@ -12,6 +12,7 @@ use candor_proto::cache_v1::cache_service_client::CacheServiceClient;
 use candor_proto::cluster_v1::cluster_service_client::ClusterServiceClient;
 use candor_proto::cluster_v1::key_service_client::KeyServiceClient;
 use candor_proto::record_v1::erasure_service_client::ErasureServiceClient;
+use candor_proto::record_v1::read_service_client::ReadServiceClient;
 use candor_proto::record_v1::record_service_client::RecordServiceClient;
 use candor_proto::record_v1::search_service_client::SearchServiceClient;
 use candor_proto::record_v1::tenant_service_client::TenantServiceClient;
@@ -228,6 +229,11 @@ impl NodeChannel {
 
     pub(crate) fn erasure(&self) -> ErasureServiceClient<UnaryChannel> {
         ErasureServiceClient::new(UnaryChannel(self.channel.clone()))
+            .max_decoding_message_size(RESPONSE_LEN_MAX)
+    }
+
+    pub(crate) fn reads(&self) -> ReadServiceClient<UnaryChannel> {
+        ReadServiceClient::new(UnaryChannel(self.channel.clone()))
             .max_decoding_message_size(RESPONSE_LEN_MAX)
     }
 

@@ -14,6 +14,7 @@ use candor_records::transcript::{Block, Transcript};
 use candor_records::view::Revision;
 use serde::{Deserialize, Serialize};
 
+use crate::figures::Figures;
 use crate::issuer::{Issuer, LocalZone};
 use crate::scope::Scope;
 use crate::strays::EventCounts;
@@ -71,6 +72,10 @@ pub struct Bundle {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[doc(hidden)]
     pub former_approvers: Vec<(u64, Option<BTreeSet<String>>)>,
+    /// The sums over the cases of its case file, if it has one. The spans then have only examples.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub figures: Option<Figures>,
     /// The parts that were left out on purpose.
     pub withheld: Withheld,
     /// The parts that rest on the producer's word.
@@ -330,6 +335,7 @@ impl Bundle {
             contents: Vec::new(),
             approvers: None,
             former_approvers: Vec::new(),
+            figures: None,
             withheld: Withheld::default(),
             unverified: Unverified::default(),
         }
@@ -366,8 +372,19 @@ impl Bundle {
             if runs.iter().any(|run| run.excerpt.is_some()))
     }
 
+    /// Returns whether its cases are in a file beside it.
+    #[doc(hidden)]
+    pub fn has_case_file(&self) -> bool {
+        self.figures.is_some()
+    }
+
     /// Returns whether it has a part that its layout would neither show nor check.
     pub(crate) fn has_foreign_part(&self) -> bool {
+        let may_have_case_file =
+            self.revision() >= Revision::V4 && self.scope.is_period() && self.has_excerpts();
+        if self.has_case_file() && !may_have_case_file {
+            return true;
+        }
         if self.revision() >= Revision::V4 {
             return !self.unverified.transcripts.is_empty();
         }

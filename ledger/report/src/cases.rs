@@ -23,6 +23,7 @@ use crate::bundle::{Bundle, Topic};
 use crate::contents::CaseContents;
 use crate::entries::Entries;
 use crate::expired::{Expired, is_about_expiry};
+use crate::figures::{Figures, ModelKey};
 use crate::issuer::LocalZone;
 use crate::strays::EventTotals;
 use crate::{Failure, unreadable};
@@ -95,6 +96,8 @@ pub(crate) struct Selection<'b> {
     pub(crate) roles: Vec<&'b Entry>,
     /// A limit of the proof of its contents.
     pub(crate) contents_caveat: Option<String>,
+    /// The sums over all cases, which judging fills in. With a case file, `cases` has only some.
+    pub(crate) figures: Figures,
     /// The events of the period. Judging counts them, from layout 3 on.
     pub(crate) totals: Option<EventTotals>,
     /// What has expired, if anything of the tenant has.
@@ -102,8 +105,16 @@ pub(crate) struct Selection<'b> {
 }
 
 impl ModelName {
+    pub(crate) fn from_key((name, version): &ModelKey) -> Self {
+        Self {
+            name: name.clone(),
+            version: version.clone(),
+        }
+    }
+
     /// Returns each name of a record's model, starting with the one to show.
-    pub(crate) fn spellings(record: Record<'_>, revision: Revision) -> Vec<Self> {
+    #[doc(hidden)]
+    pub fn spellings(record: Record<'_>, revision: Revision) -> Vec<Self> {
         let to_owned = |(name, version): (&str, Option<&str>)| Self {
             name: name.to_owned(),
             version: version.map(str::to_owned),
@@ -143,6 +154,7 @@ impl<'b> Selection<'b> {
             lifecycles: BTreeMap::new(),
             roles: Vec::new(),
             contents_caveat: None,
+            figures: Figures::default(),
             totals: None,
             expired: None,
         };
@@ -237,19 +249,13 @@ impl<'b> Selection<'b> {
         DETAILED_MAX
     }
 
-    pub(crate) fn retracts_only_imports(&self) -> bool {
-        self.cases.iter().all(Case::retracts_only_imports)
-    }
-
     /// Describes what was retracted, if anything was.
     pub(crate) fn retractions(&self) -> Option<String> {
-        let cases = || self.cases.iter().filter(|case| !case.retracted.is_empty());
-        let records: usize = cases().map(|case| case.retracted.len()).sum();
-        let violating = cases().filter(|case| !case.retracted_violations.is_empty());
-        let cases = cases().count();
-        let violating = violating.count();
-
-        let cause = if self.retracts_only_imports() {
+        let retracted = &self.figures.retractions;
+        let records = retracted.records;
+        let cases = retracted.cases;
+        let violating = retracted.with_violation;
+        let cause = if retracted.not_imported == 0 {
             "wrong imports"
         } else {
             "mistakes"
@@ -319,7 +325,21 @@ impl<'b> Selection<'b> {
     }
 
     pub(crate) fn models(&self) -> BTreeSet<ModelName> {
-        self.cases.iter().flat_map(Case::models).collect()
+        let stated = self
+            .bundle
+            .figures
+            .iter()
+            .flat_map(|figures| &figures.models);
+        let used = self.cases.iter().flat_map(Case::models);
+        used.chain(stated.map(ModelName::from_key)).collect()
+    }
+
+    /// Returns the positions of the events that put a case in scope.
+    pub(crate) fn events_of(&self, case: &Case<'_>) -> impl Iterator<Item = Seq> {
+        case.entries
+            .iter()
+            .filter(|entry| self.selects(entry))
+            .map(|entry| entry.seq)
     }
 
     /// Returns false only for a report on a period with events that it may have left out.
@@ -334,13 +354,14 @@ impl<'b> Selection<'b> {
 
     /// Returns the worst answer of all cases.
     pub(crate) fn governed(&self) -> Rating {
-        let mut worst = self.cases.iter().filter_map(Case::governed).max();
+        let ratings = Rating::ALL.into_iter().chain([Rating::NotRequired]);
+        let mut worst = ratings.filter(|rating| self.count(*rating) > 0).max();
         // Nothing is known about the cases that were left out.
         if self.bundle.withheld.older_cases > 0 || !self.adds_up() {
             worst = worst.max(Some(Rating::NotEvidenced));
         }
         worst = worst.max(self.expired_rating());
-        if worst == Some(Rating::Yes) && self.cases.iter().any(|case| case.rests_on_retraction) {
+        if worst == Some(Rating::Yes) && self.figures.retractions.relied_on > 0 {
             return Rating::AsStated;
         }
         worst.unwrap_or(Rating::NotEvidenced)
@@ -348,11 +369,7 @@ impl<'b> Selection<'b> {
 
     /// Returns the number of cases with this answer.
     pub(crate) fn count(&self, rating: Rating) -> usize {
-        self.cases
-            .iter()
-            .filter_map(Case::governed)
-            .filter(|answer| *answer == rating)
-            .count()
+        self.figures.count(rating)
     }
 
     /// Returns a finding for each case or model with a gap in its entries that is not accounted for.

@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{
-    By, Event, Group, LEAF_LEN, Leaf, Name, ProvedExpiries, Selector, starts_rules_4,
+    By, Group, LEAF_LEN, Leaf, Name, ProvedExpiries, Selector, starts_rules_4,
 };
 use candor_ledger::rules::roles;
 use candor_ledger::verify::Finding;
@@ -23,7 +23,7 @@ use crate::bundle::{Completeness, RunSlices};
 use crate::cases::Selection;
 use crate::expired::Expired;
 use crate::listing::{Listing, covering_runs, refutation};
-use crate::strays::{Count, EventTotals};
+use crate::strays::EventTotals;
 use crate::{Failure, unreadable};
 
 /// Returns the entries that the index requires, given that its runs are correct.
@@ -56,7 +56,7 @@ fn required_by_expiries(selection: &Selection<'_>) -> Result<Vec<Seq>, Failure> 
     Ok(listed.split_off(first))
 }
 
-fn required_by_scope(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failure> {
+pub(crate) fn required_by_scope(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failure> {
     let bundle = selection.bundle;
     let Completeness::Index { before, runs } = &bundle.completeness else {
         return Ok(BTreeSet::new());
@@ -147,7 +147,10 @@ fn required_by_excerpts(
     }
 
     let events = bundle.scope.selector().bounds(tenant, &selection.period);
-    let mut required = BTreeSet::from_iter(listing.entries(&events, Seq(0))?);
+    let mut required = BTreeSet::new();
+    if !bundle.has_case_file() {
+        required.extend(listing.entries(&events, Seq(0))?);
+    }
     listing.count(&all_events(selection))?;
 
     let listed_under = |name: &Name, from| {
@@ -159,6 +162,25 @@ fn required_by_excerpts(
         required.extend(case.entries.iter().filter_map(|entry| entry.subject_prev));
         if let Some(newest) = case.entries.last() {
             required.extend(listed_under(&Name::decision(case.id), newest.seq)?);
+        }
+
+        // A case file is complete by the number of its events. So each must be one that the index
+        // counts, and not an expired one in the place of another.
+        if bundle.has_case_file()
+            && let Some(first) = selection.events_of(case).next()
+        {
+            let listed = listed_under(&Name::decision(case.id), first)?;
+            if let Some(seq) = selection
+                .events_of(case)
+                .find(|seq| listed.binary_search(seq).is_err())
+            {
+                return Err(Finding::tampered(
+                    "entry-unrelated",
+                    seq,
+                    "the index does not list this event",
+                )
+                .into());
+            }
         }
     }
 
@@ -177,22 +199,11 @@ pub(crate) fn totals(selection: &Selection<'_>) -> Option<EventTotals> {
         return None;
     }
 
-    let mut here = Count::default();
-    for entry in selection.cases.iter().flat_map(|case| &case.entries) {
-        let Some(event) = Event::of(entry) else {
-            continue;
-        };
-        let is_listed = selection.period.contains(&event.time);
-        if is_listed || selection.period.contains(&entry.time) {
-            here.add(Count::of_one(is_listed));
-        }
-    }
-
     // If the excerpts do not give the number, `required` has a finding.
     let listing = selection.entries.listing.as_ref();
     let proved = listing.and_then(|listing| listing.count(&all_events(selection)).ok());
     let stated = bundle.unverified.events.as_ref();
-    Some(EventTotals::new(here, stated, proved))
+    Some(EventTotals::new(selection.figures.events, stated, proved))
 }
 
 /// Returns the bounds of the period's events, whatever their model and category.

@@ -9,6 +9,7 @@ use candor_records::view::Revision;
 
 use crate::cases::{Case, ModelName, Selection, approver_list};
 use crate::completeness;
+use crate::figures::Figures;
 
 /// Judges every case, with the same function as the console and `candor-audit mandates`.
 pub(crate) fn judge_cases(mut selection: Selection<'_>, revision: Revision) -> Selection<'_> {
@@ -85,6 +86,11 @@ pub(crate) fn judge_cases(mut selection: Selection<'_>, revision: Revision) -> S
         selection.cases.sort_by_key(|case| !is_exception(case));
     }
 
+    selection.figures = selection.bundle.figures.clone().unwrap_or_else(|| {
+        let mut figures = Figures::default();
+        figures.add(&selection);
+        figures
+    });
     selection.totals = completeness::totals(&selection);
     selection
 }

@@ -11,6 +11,8 @@
 #![forbid(unsafe_code)]
 
 mod bundle;
+#[doc(hidden)]
+pub mod case_file;
 mod cases;
 #[doc(hidden)]
 pub mod caveats;
@@ -23,6 +25,8 @@ mod ending;
 mod entries;
 mod evidence;
 mod expired;
+#[doc(hidden)]
+pub mod figures;
 mod issuer;
 mod judge;
 mod listing;
@@ -58,6 +62,8 @@ pub use outline::Outline;
 pub use page::{TRANSCRIPT_STYLE, TimelinePage, TranscriptView, case_html};
 pub use page::{evidence_file_name, timeline_html};
 pub use scope::{Expected, Scope};
+#[doc(hidden)]
+pub use verdict::verify_with_cases;
 pub use verdict::{CaseSummary, Verification, verify};
 
 /// A reason why a bundle cannot be used.

@@ -20,6 +20,7 @@ use crate::entries::Entries;
 use crate::page::id;
 use crate::{Bundle, Expected, Scope, Verification, timeline_html, verify};
 
+mod case_files;
 mod conversations;
 mod periods;
 mod words;
@@ -31,7 +32,8 @@ wording, markup or judging rules:
    other in `Bundle::revision`.
 2. Make the change depend on the revision, so that earlier ones give the same bytes as before.
 3. Store the latest layout's reports by running this test with UPDATE_EXPECT=1. Never edit those of a
-   released layout.";
+   released layout.
+4. If any verdict can differ, change `FORMAT` in the console's `replica/derived.rs`.";
 
 /// The last layout that a release has produced.
 const RELEASED_LAYOUT: u32 = 3;
@@ -51,13 +53,13 @@ const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("records/src/review.rs", "10ba7d721527"),
     ("records/src/schema/types.rs", "4fd523833fab"),
     ("records/src/timeline", "ea8c60efcc56"),
-    ("records/src/transcript", "1962bfc007b7"),
+    ("records/src/transcript", "8f8487402c8a"),
     ("records/src/view.rs", "33e2f1d93ed7"),
-    ("records/src/wire", "173aee16d701"),
-    ("report/src/cases.rs", "0e8d7b77a1e8"),
+    ("records/src/wire", "d136b10087b5"),
+    ("report/src/cases.rs", "75425a0f9e20"),
     ("report/src/contents/case.rs", "810987aeb0b7"),
-    ("report/src/judge.rs", "770136b09b6d"),
-    ("report/src/page", "ad3295cbcec9"),
+    ("report/src/judge.rs", "ac1c96151bb5"),
+    ("report/src/page", "c0ce214199e2"),
 ];
 
 fn path(relative: &str) -> PathBuf {

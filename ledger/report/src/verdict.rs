@@ -23,6 +23,7 @@ use candor_records::timeline::seconds;
 use candor_records::view::Revision;
 
 use crate::bundle::{Bundle, Completeness, LATEST_LAYOUT};
+use crate::case_file::{self, CaseTally};
 use crate::cases::{Case, Selection};
 use crate::caveats::{self, OLDER_RULES};
 use crate::contents::ShownContents;
@@ -59,8 +60,12 @@ pub struct Verification {
     pub not_proved: Vec<String>,
     /// For a report on a person, the spellings and keys that it covers.
     pub coverage: Option<Coverage>,
-    /// The cases in scope. Rely on them only if the outcome is "proved".
+    /// The cases in scope, or with a case file those on the page. Rely on them only if the outcome is
+    /// "proved".
     pub cases: Vec<CaseSummary>,
+    /// The number of all cases in scope.
+    #[doc(hidden)]
+    pub case_count: usize,
     /// Whether the cases were governed, with the number of each answer. For a report with an older
     /// layout, this is the answer of the current rules.
     pub governed: Option<String>,
@@ -124,6 +129,21 @@ pub fn verify(
     expected: &Expected,
     options: &AuditOptions,
 ) -> Result<Verification, String> {
+    verify_with_cases(page, bundle, None, policy, expected, options)
+}
+
+/// Like [`verify`], with the tally of the bundle's case file.
+///
+/// # Errors
+/// See [`verify`].
+pub fn verify_with_cases(
+    page: &str,
+    bundle: &Bundle,
+    cases: Option<&CaseTally>,
+    policy: &Policy,
+    expected: &Expected,
+    options: &AuditOptions,
+) -> Result<Verification, String> {
     let (changes, proofs) = parse_changes_and_proofs(bundle)?;
     let entries = Entries::from_bundle(bundle);
     let by_seq = entries.as_ref().ok().map(|entries| &entries.by_seq);
@@ -139,7 +159,7 @@ pub fn verify(
         .map_err(Clone::clone)
         .and_then(|entries| Selection::for_page(bundle, entries));
     match &selection {
-        Ok(selection) => findings.extend(check_page(page, selection, &data)),
+        Ok(selection) => findings.extend(check_page(page, selection, &data, cases)),
         Err(finding) => findings.push(Finding::clone(finding)),
     }
     let selection = selection.ok();
@@ -147,7 +167,7 @@ pub fn verify(
     // The findings after this point do not bear on whether the file was changed.
     let tamper_evident = judge_integrity(&findings, signed.checkpoint.is_some());
 
-    let dates = by_seq.into_iter().flat_map(|by_seq| dates(bundle, by_seq));
+    let dates = dates(bundle, by_seq, cases);
     let outside = (&mut signed.outside, policy);
     check_dates(outside, &signed.note, dates, &mut findings);
 
@@ -175,6 +195,7 @@ pub fn verify(
         not_proved: Vec::new(),
         coverage,
         cases: Vec::new(),
+        case_count: 0,
         governed: None,
         rating: None,
         events: None,
@@ -204,7 +225,7 @@ pub fn verify(
         outside: for_outcome(signed.outside, outcome),
     };
     if let Some(selection) = &selection {
-        verification.describe_cases(selection, expected);
+        verification.describe_cases(selection, expected, cases);
     }
     Ok(verification)
 }
@@ -223,17 +244,30 @@ fn unproved_list(bundle: &Bundle, policy: &Policy, expected: &Expected) -> Optio
 }
 
 /// Returns the dates of the tenant's entries, except for its register and its expiries.
-fn dates(bundle: &Bundle, entries: &BTreeMap<Seq, Entry>) -> Vec<(Seq, Micros)> {
-    let own = entries
-        .values()
-        .filter(|entry| entry.tenant == bundle.tenant);
-    let dated = own.filter(|entry| !is_register(entry) && !is_about_expiry(entry));
-    dated.map(|entry| (entry.seq, entry.time)).collect()
+fn dates(
+    bundle: &Bundle,
+    entries: Option<&BTreeMap<Seq, Entry>>,
+    cases: Option<&CaseTally>,
+) -> BTreeMap<Seq, Micros> {
+    entries
+        .into_iter()
+        .flat_map(BTreeMap::values)
+        .filter(|entry| {
+            entry.tenant == bundle.tenant && !is_register(entry) && !is_about_expiry(entry)
+        })
+        .map(|entry| (entry.seq, entry.time))
+        .chain(cases.into_iter().flat_map(CaseTally::dates))
+        .collect()
 }
 
 impl Verification {
     /// Fills in the parts that need the report's cases, which an unreadable report lacks.
-    fn describe_cases(&mut self, selection: &Selection<'_>, expected: &Expected) {
+    fn describe_cases(
+        &mut self,
+        selection: &Selection<'_>,
+        expected: &Expected,
+        cases: Option<&CaseTally>,
+    ) {
         // The page of an older layout has that layout's answers, so judge again by today's rules.
         let mut rejudged = None;
         if selection.bundle.revision() != Revision::default()
@@ -268,6 +302,14 @@ impl Verification {
         self.not_proved
             .splice(..0, self.unproved_list.map(str::to_owned));
         self.contents = selection.shown_contents();
+        if let Some(cases) = cases {
+            let counts = &mut self.contents.counts;
+            counts.left_out = cases
+                .contents
+                .left_out
+                .saturating_sub(counts.proved + counts.unproved);
+            counts.erased = cases.contents.erased;
+        }
         self.report
             .caveats
             .extend(selection.contents_caveat.clone());
@@ -277,7 +319,10 @@ impl Verification {
         self.events.clone_from(&selection.totals);
         self.expired.clone_from(&selection.expired);
         self.as_of = Some(selection.as_of);
-        self.endings = endings(current);
+        self.case_count = selection.figures.all_cases;
+        if self.case_count == self.cases.len() {
+            self.endings = endings(current);
+        }
 
         self.omitted_override = omitted_override_warning(selection);
         if let Some(warning) = &self.omitted_override {
@@ -292,9 +337,15 @@ impl Verification {
 }
 
 /// Checks that the report has exactly the entries that it should, and that its page follows from them.
-fn check_page(page: &str, selection: &Selection<'_>, data: &str) -> Vec<Finding> {
+fn check_page(
+    page: &str,
+    selection: &Selection<'_>,
+    data: &str,
+    cases: Option<&CaseTally>,
+) -> Vec<Finding> {
     let mut findings = Vec::new();
-    if let Err(finding) = check_listed(selection) {
+    if let Err(finding) = check_listed(selection).and_then(|()| case_file::check(selection, cases))
+    {
         findings.push(*finding);
     }
     let totals = selection.totals.as_ref();
@@ -507,12 +558,15 @@ fn tally(selection: &Selection<'_>) -> String {
         .map(|rating| (selection.count(rating), rating.to_string()))
         .map(|(count, name)| format!("{count} {}", name.to_lowercase()))
         .to_vec();
-    for (is_retracted, label) in [(true, "retracted"), (false, "with nothing to judge")] {
-        let unjudged = selection
-            .cases
-            .iter()
-            .filter(|case| case.governed().is_none() && case.is_retracted == is_retracted);
-        if let count @ 1.. = unjudged.count() {
+    let figures = &selection.figures;
+    for (count, label) in [
+        (figures.retractions.whole_cases, "retracted"),
+        (
+            figures.unanswered.saturating_add(figures.unjudged),
+            "with nothing to judge",
+        ),
+    ] {
+        if count > 0 {
             counts.push(format!("{count} {label}"));
         }
     }
@@ -611,7 +665,7 @@ fn statements(
     }
 
     let bundle = selection.bundle;
-    let count = page::count(selection.cases.len(), "case");
+    let count = page::count(selection.figures.all_cases, "case");
     let tenant = quoted(&bundle.tenant);
     let as_of = seconds(selection.as_of);
     let verdict = |test: &Judgement, reason: &str| match test.verdict {

@@ -153,7 +153,12 @@ pub const METRICS: &str = "GET /metrics";
 
 /// Returns the rights that permit a call. An unknown call has none, so nobody may make it.
 pub fn rights_for(call: &str) -> &'static [Right] {
-    let call = if call == BATCH_ERASE { ERASE } else { call };
+    let call = match call {
+        BATCH_ERASE => ERASE,
+        "/candor.record.v1.ReadService/batch_read" => return &[Read, Audit],
+        "/candor.record.v1.ReadService/search" => return SEARCH,
+        _ => call,
+    };
     let entry = CALLS.iter().find(|(name, _)| *name == call);
     entry.map_or(&[], |(_, rights)| rights)
 }

@@ -294,6 +294,79 @@ pub struct BatchEraseResponse {
     #[prost(message, optional, tag = "2")]
     pub checkpoint: ::core::option::Option<super::super::audit::v1::CheckpointProof>,
 }
+/// Searches within a period.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SearchRequest {
+    /// The other conditions, and the page.
+    #[prost(message, optional, tag = "1")]
+    pub find: ::core::option::Option<FindRequest>,
+    /// The earliest time of occurrence, in microseconds since 1970. The response may also have entries
+    /// whose time the node cannot read.
+    #[prost(uint64, optional, tag = "2")]
+    pub from: ::core::option::Option<u64>,
+    /// The latest.
+    #[prost(uint64, optional, tag = "3")]
+    pub to: ::core::option::Option<u64>,
+}
+/// The contents to read of one record.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadItem {
+    /// Sequence number of the `record.add` entry.
+    #[prost(uint64, tag = "1")]
+    pub seq: u64,
+    /// The contents' roles in that record.
+    #[prost(string, repeated, tag = "2")]
+    pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the client has verified the entry, and needs no proof of it.
+    #[prost(bool, tag = "3")]
+    pub is_known: bool,
+}
+/// Requests the contents of several records.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BatchReadRequest {
+    /// Client-generated request ID: a UUIDv7 in canonical lower-case form. If it is marked as that of a
+    /// view, all records must have one subject.
+    #[prost(string, tag = "1")]
+    pub request_id: ::prost::alloc::string::String,
+    /// 1 to 1,000 records.
+    #[prost(message, repeated, tag = "2")]
+    pub items: ::prost::alloc::vec::Vec<ReadItem>,
+    /// Size of the latest checkpoint the client has verified; 0 when it has none.
+    #[prost(uint64, tag = "3")]
+    pub known_size: u64,
+}
+/// One content as it is stored.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadValue {
+    /// Sequence number of its record.
+    #[prost(uint64, tag = "1")]
+    pub seq: u64,
+    /// Its role in that record.
+    #[prost(string, tag = "2")]
+    pub role: ::prost::alloc::string::String,
+    /// The bytes; absent if it was erased.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub value: ::core::option::Option<::prost::bytes::Bytes>,
+}
+/// The response to BatchRead.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BatchReadResponse {
+    /// The entry that records this read; absent if no bytes are returned.
+    #[prost(message, optional, tag = "1")]
+    pub recorded: ::core::option::Option<super::super::audit::v1::Recorded>,
+    /// The number of items that it answers, from the first on, and at least one. Send the others again.
+    #[prost(uint32, tag = "2")]
+    pub answered: u32,
+    /// The contents. For one that is missing here, `ReadContent` gives the bytes or the reason.
+    #[prost(message, repeated, tag = "3")]
+    pub values: ::prost::alloc::vec::Vec<ReadValue>,
+    /// Their records, except those that the client knows.
+    #[prost(message, repeated, tag = "4")]
+    pub records: ::prost::alloc::vec::Vec<super::super::audit::v1::Proof>,
+    /// The checkpoint for the proofs.
+    #[prost(message, optional, tag = "5")]
+    pub checkpoint: ::core::option::Option<super::super::audit::v1::CheckpointProof>,
+}
 /// Generated client implementations.
 pub mod record_service_client {
     #![allow(
@@ -301,10 +374,10 @@ pub mod record_service_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Adds and finds records, and reads and erases their contents.
     #[derive(Debug, Clone)]
     pub struct RecordServiceClient<T> {
@@ -344,14 +417,13 @@ pub mod record_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             RecordServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -392,25 +464,18 @@ pub mod record_service_client {
         pub async fn batch_add(
             &mut self,
             request: impl tonic::IntoRequest<super::BatchAddRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::BatchAddResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::BatchAddResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/candor.record.v1.RecordService/BatchAdd",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/candor.record.v1.RecordService/BatchAdd");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("candor.record.v1.RecordService", "BatchAdd"));
+            req.extensions_mut().insert(GrpcMethod::new(
+                "candor.record.v1.RecordService",
+                "BatchAdd",
+            ));
             self.inner.unary(req, path, codec).await
         }
         /// Lists the entries that match a filter, newest first, with all proofs under one checkpoint.
@@ -418,18 +483,11 @@ pub mod record_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::FindRequest>,
         ) -> std::result::Result<tonic::Response<super::FindResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/candor.record.v1.RecordService/Find",
-            );
+            let path = http::uri::PathAndQuery::from_static("/candor.record.v1.RecordService/Find");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("candor.record.v1.RecordService", "Find"));
@@ -439,27 +497,19 @@ pub mod record_service_client {
         pub async fn read_content(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadContentRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ReadContentResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ReadContentResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/candor.record.v1.RecordService/ReadContent",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/candor.record.v1.RecordService/ReadContent");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("candor.record.v1.RecordService", "ReadContent"),
-                );
+            req.extensions_mut().insert(GrpcMethod::new(
+                "candor.record.v1.RecordService",
+                "ReadContent",
+            ));
             self.inner.unary(req, path, codec).await
         }
         /// Erases an output or content on all nodes, for every subject of the tenant that references it.
@@ -468,18 +518,12 @@ pub mod record_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::EraseRequest>,
         ) -> std::result::Result<tonic::Response<super::EraseResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/candor.record.v1.RecordService/Erase",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/candor.record.v1.RecordService/Erase");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("candor.record.v1.RecordService", "Erase"));
@@ -494,7 +538,7 @@ pub mod record_service_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RecordServiceServer.
@@ -506,10 +550,7 @@ pub mod record_service_server {
         async fn batch_add(
             &self,
             request: tonic::Request<super::BatchAddRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::BatchAddResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::BatchAddResponse>, tonic::Status>;
         /// Lists the entries that match a filter, newest first, with all proofs under one checkpoint.
         async fn find(
             &self,
@@ -519,10 +560,7 @@ pub mod record_service_server {
         async fn read_content(
             &self,
             request: tonic::Request<super::ReadContentRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ReadContentResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::ReadContentResponse>, tonic::Status>;
         /// Erases an output or content on all nodes, for every subject of the tenant that references it.
         /// Appends `value.erase`.
         async fn erase(
@@ -552,10 +590,7 @@ pub mod record_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -610,15 +645,9 @@ pub mod record_service_server {
                 "/candor.record.v1.RecordService/BatchAdd" => {
                     #[allow(non_camel_case_types)]
                     struct BatchAddSvc<T: RecordService>(pub Arc<T>);
-                    impl<
-                        T: RecordService,
-                    > tonic::server::UnaryService<super::BatchAddRequest>
-                    for BatchAddSvc<T> {
+                    impl<T: RecordService> tonic::server::UnaryService<super::BatchAddRequest> for BatchAddSvc<T> {
                         type Response = super::BatchAddResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BatchAddRequest>,
@@ -655,22 +684,16 @@ pub mod record_service_server {
                 "/candor.record.v1.RecordService/Find" => {
                     #[allow(non_camel_case_types)]
                     struct FindSvc<T: RecordService>(pub Arc<T>);
-                    impl<
-                        T: RecordService,
-                    > tonic::server::UnaryService<super::FindRequest> for FindSvc<T> {
+                    impl<T: RecordService> tonic::server::UnaryService<super::FindRequest> for FindSvc<T> {
                         type Response = super::FindResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::FindRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RecordService>::find(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as RecordService>::find(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -699,15 +722,11 @@ pub mod record_service_server {
                 "/candor.record.v1.RecordService/ReadContent" => {
                     #[allow(non_camel_case_types)]
                     struct ReadContentSvc<T: RecordService>(pub Arc<T>);
-                    impl<
-                        T: RecordService,
-                    > tonic::server::UnaryService<super::ReadContentRequest>
-                    for ReadContentSvc<T> {
+                    impl<T: RecordService> tonic::server::UnaryService<super::ReadContentRequest>
+                        for ReadContentSvc<T>
+                    {
                         type Response = super::ReadContentResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ReadContentRequest>,
@@ -744,22 +763,16 @@ pub mod record_service_server {
                 "/candor.record.v1.RecordService/Erase" => {
                     #[allow(non_camel_case_types)]
                     struct EraseSvc<T: RecordService>(pub Arc<T>);
-                    impl<
-                        T: RecordService,
-                    > tonic::server::UnaryService<super::EraseRequest> for EraseSvc<T> {
+                    impl<T: RecordService> tonic::server::UnaryService<super::EraseRequest> for EraseSvc<T> {
                         type Response = super::EraseResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::EraseRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RecordService>::erase(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as RecordService>::erase(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -785,25 +798,19 @@ pub mod record_service_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -832,10 +839,10 @@ pub mod search_service_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Searches for many names at once. Nodes up to version 0.1.0 respond with UNIMPLEMENTED: use
     /// `RecordService.Find` with them.
     #[derive(Debug, Clone)]
@@ -876,14 +883,13 @@ pub mod search_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             SearchServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -923,25 +929,18 @@ pub mod search_service_client {
         pub async fn batch_find(
             &mut self,
             request: impl tonic::IntoRequest<super::BatchFindRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::BatchFindResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::BatchFindResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/candor.record.v1.SearchService/BatchFind",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/candor.record.v1.SearchService/BatchFind");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("candor.record.v1.SearchService", "BatchFind"));
+            req.extensions_mut().insert(GrpcMethod::new(
+                "candor.record.v1.SearchService",
+                "BatchFind",
+            ));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -953,7 +952,7 @@ pub mod search_service_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with SearchServiceServer.
@@ -964,10 +963,7 @@ pub mod search_service_server {
         async fn batch_find(
             &self,
             request: tonic::Request<super::BatchFindRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::BatchFindResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::BatchFindResponse>, tonic::Status>;
     }
     /// Searches for many names at once. Nodes up to version 0.1.0 respond with UNIMPLEMENTED: use
     /// `RecordService.Find` with them.
@@ -992,10 +988,7 @@ pub mod search_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1050,15 +1043,9 @@ pub mod search_service_server {
                 "/candor.record.v1.SearchService/BatchFind" => {
                     #[allow(non_camel_case_types)]
                     struct BatchFindSvc<T: SearchService>(pub Arc<T>);
-                    impl<
-                        T: SearchService,
-                    > tonic::server::UnaryService<super::BatchFindRequest>
-                    for BatchFindSvc<T> {
+                    impl<T: SearchService> tonic::server::UnaryService<super::BatchFindRequest> for BatchFindSvc<T> {
                         type Response = super::BatchFindResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BatchFindRequest>,
@@ -1092,25 +1079,19 @@ pub mod search_service_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -1139,10 +1120,10 @@ pub mod erasure_service_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Erases many values at once. Earlier nodes respond with UNIMPLEMENTED: use `RecordService.Erase`
     /// with them.
     #[derive(Debug, Clone)]
@@ -1183,14 +1164,13 @@ pub mod erasure_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ErasureServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1230,27 +1210,19 @@ pub mod erasure_service_client {
         pub async fn batch_erase(
             &mut self,
             request: impl tonic::IntoRequest<super::BatchEraseRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::BatchEraseResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::BatchEraseResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/candor.record.v1.ErasureService/BatchErase",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/candor.record.v1.ErasureService/BatchErase");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("candor.record.v1.ErasureService", "BatchErase"),
-                );
+            req.extensions_mut().insert(GrpcMethod::new(
+                "candor.record.v1.ErasureService",
+                "BatchErase",
+            ));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -1262,7 +1234,7 @@ pub mod erasure_service_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ErasureServiceServer.
@@ -1273,10 +1245,7 @@ pub mod erasure_service_server {
         async fn batch_erase(
             &self,
             request: tonic::Request<super::BatchEraseRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::BatchEraseResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::BatchEraseResponse>, tonic::Status>;
     }
     /// Erases many values at once. Earlier nodes respond with UNIMPLEMENTED: use `RecordService.Erase`
     /// with them.
@@ -1301,10 +1270,7 @@ pub mod erasure_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1359,15 +1325,9 @@ pub mod erasure_service_server {
                 "/candor.record.v1.ErasureService/BatchErase" => {
                     #[allow(non_camel_case_types)]
                     struct BatchEraseSvc<T: ErasureService>(pub Arc<T>);
-                    impl<
-                        T: ErasureService,
-                    > tonic::server::UnaryService<super::BatchEraseRequest>
-                    for BatchEraseSvc<T> {
+                    impl<T: ErasureService> tonic::server::UnaryService<super::BatchEraseRequest> for BatchEraseSvc<T> {
                         type Response = super::BatchEraseResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BatchEraseRequest>,
@@ -1401,25 +1361,19 @@ pub mod erasure_service_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -1442,16 +1396,355 @@ pub mod erasure_service_server {
     }
 }
 /// Generated client implementations.
+pub mod read_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value
+    )]
+    use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
+    /// Finds and reads many records. Nodes up to version 0.3.0 respond with UNIMPLEMENTED: use
+    /// `RecordService.Find` and `RecordService.ReadContent` with them, which require the same rights.
+    #[derive(Debug, Clone)]
+    pub struct ReadServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl ReadServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> ReadServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ReadServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
+                >,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ReadServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Like `RecordService.Find`, within a period. `trace_id` may also be a name of
+        /// `ledger/src/search_names.rs`.
+        pub async fn search(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SearchRequest>,
+        ) -> std::result::Result<tonic::Response<super::FindResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/candor.record.v1.ReadService/Search");
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("candor.record.v1.ReadService", "Search"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns contents with their records' keys and their bases. Appends one entry before returning
+        /// any of them; see "Reads of many contents" in ledger/FORMAT.md.
+        pub async fn batch_read(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BatchReadRequest>,
+        ) -> std::result::Result<tonic::Response<super::BatchReadResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path =
+                http::uri::PathAndQuery::from_static("/candor.record.v1.ReadService/BatchRead");
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("candor.record.v1.ReadService", "BatchRead"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod read_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ReadServiceServer.
+    #[async_trait]
+    pub trait ReadService: std::marker::Send + std::marker::Sync + 'static {
+        /// Like `RecordService.Find`, within a period. `trace_id` may also be a name of
+        /// `ledger/src/search_names.rs`.
+        async fn search(
+            &self,
+            request: tonic::Request<super::SearchRequest>,
+        ) -> std::result::Result<tonic::Response<super::FindResponse>, tonic::Status>;
+        /// Returns contents with their records' keys and their bases. Appends one entry before returning
+        /// any of them; see "Reads of many contents" in ledger/FORMAT.md.
+        async fn batch_read(
+            &self,
+            request: tonic::Request<super::BatchReadRequest>,
+        ) -> std::result::Result<tonic::Response<super::BatchReadResponse>, tonic::Status>;
+    }
+    /// Finds and reads many records. Nodes up to version 0.3.0 respond with UNIMPLEMENTED: use
+    /// `RecordService.Find` and `RecordService.ReadContent` with them, which require the same rights.
+    #[derive(Debug)]
+    pub struct ReadServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ReadServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ReadServiceServer<T>
+    where
+        T: ReadService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/candor.record.v1.ReadService/Search" => {
+                    #[allow(non_camel_case_types)]
+                    struct SearchSvc<T: ReadService>(pub Arc<T>);
+                    impl<T: ReadService> tonic::server::UnaryService<super::SearchRequest> for SearchSvc<T> {
+                        type Response = super::FindResponse;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SearchRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut =
+                                async move { <T as ReadService>::search(&inner, request).await };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SearchSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/candor.record.v1.ReadService/BatchRead" => {
+                    #[allow(non_camel_case_types)]
+                    struct BatchReadSvc<T: ReadService>(pub Arc<T>);
+                    impl<T: ReadService> tonic::server::UnaryService<super::BatchReadRequest> for BatchReadSvc<T> {
+                        type Response = super::BatchReadResponse;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BatchReadRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ReadService>::batch_read(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BatchReadSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
+            }
+        }
+    }
+    impl<T> Clone for ReadServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "candor.record.v1.ReadService";
+    impl<T> tonic::server::NamedService for ReadServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
 pub mod tenant_service_client {
     #![allow(
         unused_variables,
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Describes the caller's tenant.
     #[derive(Debug, Clone)]
     pub struct TenantServiceClient<T> {
@@ -1491,14 +1784,13 @@ pub mod tenant_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             TenantServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1538,27 +1830,19 @@ pub mod tenant_service_client {
         pub async fn get_register(
             &mut self,
             request: impl tonic::IntoRequest<super::GetRegisterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetRegisterResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::GetRegisterResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/candor.record.v1.TenantService/GetRegister",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/candor.record.v1.TenantService/GetRegister");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("candor.record.v1.TenantService", "GetRegister"),
-                );
+            req.extensions_mut().insert(GrpcMethod::new(
+                "candor.record.v1.TenantService",
+                "GetRegister",
+            ));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -1570,7 +1854,7 @@ pub mod tenant_service_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with TenantServiceServer.
@@ -1581,10 +1865,7 @@ pub mod tenant_service_server {
         async fn get_register(
             &self,
             request: tonic::Request<super::GetRegisterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetRegisterResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::GetRegisterResponse>, tonic::Status>;
     }
     /// Describes the caller's tenant.
     #[derive(Debug)]
@@ -1608,10 +1889,7 @@ pub mod tenant_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1666,15 +1944,11 @@ pub mod tenant_service_server {
                 "/candor.record.v1.TenantService/GetRegister" => {
                     #[allow(non_camel_case_types)]
                     struct GetRegisterSvc<T: TenantService>(pub Arc<T>);
-                    impl<
-                        T: TenantService,
-                    > tonic::server::UnaryService<super::GetRegisterRequest>
-                    for GetRegisterSvc<T> {
+                    impl<T: TenantService> tonic::server::UnaryService<super::GetRegisterRequest>
+                        for GetRegisterSvc<T>
+                    {
                         type Response = super::GetRegisterResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::GetRegisterRequest>,
@@ -1708,25 +1982,19 @@ pub mod tenant_service_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use candor_client::find::{IdQuery, PhraseSearch, RECORDS_DEFAULT, RecordFilter, RecordList};
+use candor_client::find::{IdQuery, PhraseSearch, RecordFilter, RecordList};
 use candor_client::{Client, Recorded, Search};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::escape::escaped;
@@ -24,8 +24,7 @@ use crate::common::output::{Lines, Output};
 use crate::common::session::{self, Connection, LostKeys};
 use crate::common::time_zone::{self, format_time};
 
-/// The records that are examined for an ID without an index. Unlike reading contents, that adds no
-/// entries.
+/// The records that are examined for an ID that nodes up to 0.3.0 do not index.
 const SCANNED_DEFAULT: usize = 100_000;
 
 /// Find records, newest first.
@@ -45,7 +44,7 @@ pub(crate) struct Arguments {
     #[arg(value_name = "ID", conflicts_with = "evidence")]
     id: Option<String>,
     /// Find the cases whose contents have this phrase, or `-` to read it from standard input. This
-    /// needs the right to read contents, and each read adds an entry. The phrase is not recorded.
+    /// needs the right to read contents, and the ledger records which were read, but not the phrase.
     #[arg(long, value_name = "TEXT", conflicts_with = "evidence")]
     phrase: Option<String>,
     /// Filter by the API key in this file, or `-` for standard input. The key is not sent anywhere.
@@ -87,11 +86,10 @@ pub(crate) struct Arguments {
     /// Default: UTC for the flags, and the local zone for printing. JSON is always in UTC.
     #[arg(long, value_name = "ZONE", value_parser = time_zone::parse, allow_hyphen_values = true)]
     timezone: Option<Zone>,
-    /// Only records before this entry, to continue a search that reached a limit.
+    /// Only records before this entry, to continue a search that was stopped or reached a limit.
     #[arg(long, value_name = "SEQ", conflicts_with = "evidence")]
     before: Option<u64>,
-    /// Maximum number of records to read for a phrase (default: 10000), or to examine for an API
-    /// key or an ID that the nodes do not index (default: 100000).
+    /// Stop a phrase search after this many records. Default: no limit.
     #[arg(long, value_name = "N", conflicts_with = "evidence")]
     max_records: Option<NonZeroUsize>,
     /// Maximum number of records to print.
@@ -142,7 +140,14 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
                 "note: older records of custom kinds are searched only with --kind, --model or --person"
             );
         }
-        let search = PhraseSearch::new(phrase, filter, max_records(RECORDS_DEFAULT), args.limit);
+        let search = PhraseSearch::start(
+            &client,
+            phrase,
+            &filter,
+            max_records(usize::MAX),
+            args.limit,
+        );
+        let search = LostKeys::explain(search.await)?;
         super::phrase::run(&client, search, &zone, output).await
     })
 }

@@ -1,51 +1,97 @@
 //! `candor record find --phrase`: the progress and the result.
 
 use std::collections::BTreeMap;
+use std::io::{self, Write as _};
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 
+use anyhow::anyhow;
 use candor_client::Client;
 use candor_client::find::{Hit, PhraseReport, PhraseSearch};
 use candor_ledger::escape::escaped;
 use candor_records::names;
 use candor_records::phrase::Excerpt;
 use candor_records::zone::Zone;
+use indicatif::{HumanDuration, ProgressBar, ProgressStyle};
 use serde_json::{Value, json};
 
-use crate::common::output::{Lines, Output, progress_bar};
-use crate::common::session::LostKeys;
+use crate::common::output::{Lines, Output};
 use crate::common::time_zone::format_time;
+
+/// Without a terminal, the progress is a line at this interval.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(
     client: &Client,
-    search: PhraseSearch,
+    mut search: PhraseSearch,
     zone: &Zone,
     output: Output,
 ) -> anyhow::Result<ExitCode> {
-    let bar = progress_bar(0, "reading records");
-    let mut report = PhraseReport::default();
-    let publish = |state: &PhraseReport| {
-        bar.set_length(state.selected.try_into().unwrap_or(u64::MAX));
-        bar.set_position(state.searched.try_into().unwrap_or(u64::MAX));
+    let bar = ProgressBar::new(100).with_style(ProgressStyle::with_template("[{bar:30}] {msg}")?);
+    let mut hits = Vec::new();
+    let mut shown = 0;
+    let mut logged = Instant::now();
+    let searching = async {
+        while search.advance().await? {
+            let report = search.report();
+            let (_, new) = report.hits.split_at(shown);
+            for (hit, excerpt) in client.read_excerpts(new).await? {
+                if output != Output::Json {
+                    bar.suspend(|| {
+                        writeln!(
+                            io::stdout(),
+                            "{}\n    {}",
+                            format_hit(&hit, zone),
+                            escaped(&join(&excerpt))
+                        )
+                    })?;
+                }
+                hits.push((hit, excerpt));
+            }
+            shown = report.hits.len();
+
+            bar.set_position(report.percent);
+            bar.set_message(describe_progress(report));
+            if bar.is_hidden() && logged.elapsed() >= LOG_INTERVAL {
+                eprintln!("{}", describe_progress(report));
+                logged = Instant::now();
+            }
+        }
+        anyhow::Ok(())
     };
-    let result = search.run(client, &mut report, publish).await;
+    let result = tokio::select! {
+    result = searching => result,
+    () = candor_runtime::stop_signal()? => Err(anyhow!("stopped")),
+    };
     bar.finish_and_clear();
 
-    // The reads are permanent, so a failure says how to go on without repeating them.
-    if result.is_err()
-        && let Some(position) = report.unsearched_before
-    {
-        for hit in &report.hits {
+    let report = search.report();
+    if let Err(error) = result {
+        let printed = if output == Output::Json { 0 } else { shown };
+        for hit in report.hits.iter().skip(printed) {
             eprintln!("{}", format_hit(hit, zone));
         }
-        eprintln!(
-            "interrupted after {} records; continue with --before {position}",
-            report.searched
-        );
+        if let Some(position) = report.unsearched_before {
+            eprintln!(
+                "interrupted after {}; continue with --before {position}",
+                count_records(report.searched)
+            );
+        }
+        return Err(error);
     }
-    LostKeys::explain(result)?;
+    output.print(to_json(report, &hits), || summary(&search, hits.len()))
+}
 
-    let hits = client.read_excerpts(&report.hits).await?;
-    output.print(to_json(&report, &hits), || to_text(&report, &hits, zone))
+fn describe_progress(report: &PhraseReport) -> String {
+    let done = format!(
+        "{} found in {}",
+        report.hits.len(),
+        count_records(report.searched)
+    );
+    match report.remaining {
+        Some(time) => format!("{done}; about {} left", HumanDuration(time)),
+        None => done,
+    }
 }
 
 fn to_json(report: &PhraseReport, hits: &[(Hit, Excerpt)]) -> Value {
@@ -71,21 +117,16 @@ fn to_json(report: &PhraseReport, hits: &[(Hit, Excerpt)]) -> Value {
     })
 }
 
-fn to_text(report: &PhraseReport, hits: &[(Hit, Excerpt)], zone: &Zone) -> String {
+fn summary(search: &PhraseSearch, hits: usize) -> String {
+    let report = search.report();
     let mut text = Lines::default();
-    for (hit, excerpt) in hits {
-        text.push(format_hit(hit, zone));
-        text.push(format_args!("    {}", escaped(&join(excerpt))));
-    }
-
     let recorded = match report.entry {
         Some(entry) => format!("; the search is recorded in entry {entry}"),
-        None if report.searched > 0 => "; each read is recorded".to_owned(),
+
         None => String::new(),
     };
     text.push(format_args!(
-        "{} found in {}{recorded}",
-        hits.len(),
+        "{hits} found in {}{recorded}",
         count_records(report.searched)
     ));
 
@@ -97,7 +138,7 @@ fn to_text(report: &PhraseReport, hits: &[(Hit, Excerpt)], zone: &Zone) -> Strin
         ));
     }
     if let Some(position) = report.unsearched_before {
-        let flag = if report.searched < report.selected {
+        let flag = if search.has_all_hits() {
             "--limit"
         } else {
             "--max-records"

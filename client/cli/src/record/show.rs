@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::bail;
+use candor_client::find::Reader;
 use candor_client::{Client, ErrorCode, Recorded, Search, Story};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::escape::escaped;
@@ -59,6 +60,7 @@ pub(crate) struct Arguments {
 struct Timeline {
     story: Story,
     transcript: Transcript,
+    readers: Vec<Reader>,
 }
 
 /// The records that have an ID, newest first.
@@ -105,10 +107,15 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         if index > 0 || !matches_json.is_empty() {
             text.push("");
         }
-        let Timeline { story, transcript } = timeline;
+        let Timeline {
+            story,
+            transcript,
+            readers,
+        } = timeline;
         let rendered = (to_json(story)?, story.text_with(transcript, args.raw));
-        let (fields, timeline) = args.judge.add_to(story, rendered);
+        let (mut fields, timeline) = args.judge.add_to(story, rendered);
         text.push(timeline.trim_end_matches('\n'));
+        add_readers(readers, &mut fields, &mut text);
         timelines_json.push(fields);
     }
 
@@ -245,11 +252,21 @@ impl Arguments {
         } else {
             story.transcript()
         };
-        Ok(Some(Timeline { story, transcript }))
+        let readers = client.readers(&story.trail).await?;
+        Ok(Some(Timeline {
+            story,
+            transcript,
+            readers,
+        }))
     }
 
     /// Writes the files of `--evidence` and `--html`.
-    fn write_files(&self, Timeline { story, transcript }: &Timeline) -> anyhow::Result<()> {
+    fn write_files(
+        &self,
+        Timeline {
+            story, transcript, ..
+        }: &Timeline,
+    ) -> anyhow::Result<()> {
         if self.evidence.is_none() && self.html.is_none() {
             return Ok(());
         }
@@ -287,6 +304,24 @@ impl Arguments {
             eprintln!("wrote {}", path.display());
         }
         Ok(())
+    }
+}
+
+fn add_readers(readers: &[Reader], fields: &mut Value, text: &mut Lines) {
+    let mut list = Vec::new();
+    for Reader {
+        actor, how, last, ..
+    } in readers
+    {
+        text.push(format_args!(
+            "{} {how} the contents, last at {}",
+            escaped(actor),
+            candor_records::timeline::seconds(*last)
+        ));
+        list.push(json!({ "actor": actor, "how": how, "last": last.to_string() }));
+    }
+    if let Some(fields) = fields.as_object_mut() {
+        fields.insert("readers".to_owned(), list.into());
     }
 }
 

@@ -133,7 +133,7 @@ impl Summaries {
 
     fn reset_if_inputs_changed(&mut self, judge: &Judge, snapshot: &Snapshot) {
         let basis = VerdictInputs {
-            rules: format!("{} {:?}", env!("CARGO_PKG_VERSION"), Revision::default()),
+            rules: format!("{:?}", Revision::default()),
             first: snapshot.first.0,
             approvers: judge.approvers.clone(),
         };

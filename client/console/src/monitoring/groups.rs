@@ -1,51 +1,32 @@
 //! Looks up protected attributes. They are held in memory for one analysis and never stored.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use candor_client::{Client, Error, ErrorCode};
+use candor_client::find::{Access, Wanted};
+use candor_client::{Client, ErrorCode};
+use candor_ledger::batch_read::RECORDS_MAX;
 use candor_ledger::canonical::Object;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::json::parse_erasable_fields;
 use candor_records::privacy::ERASABLE_FIELDS_ROLE;
 use candor_records::view::{value_at, value_text};
-use futures::future::join_all;
 
-/// Each read adds two permanent entries to the ledger.
+/// The most decisions whose contents one analysis reads.
 pub(super) const READS_MAX: usize = 20_000;
 
 /// After this many reads without a match, the attribute's name is probably mistyped.
 const PROBES: usize = 100;
-
-/// The least reads at once. A read waits for the next checkpoint, so many are needed to fill one.
-const BATCH_SIZE_MIN: usize = 16;
-
-/// On a busy cluster, more reads at once would all wait past the client's timeout.
-const BATCH_SIZE_MAX: usize = 512;
-
-/// Batches grow while they take half of this time, and shrink when they take longer.
-const BATCH_TIME: Duration = Duration::from_secs(3);
-
-/// The number of batches in a row that may fail entirely.
-const FAILED_BATCHES_MAX: u32 = 5;
 
 /// The number of decisions whose contents an analysis has read, and needs to read.
 #[derive(Default)]
 pub(crate) struct ReadProgress {
     pub(crate) read: AtomicUsize,
     pub(crate) needed: AtomicUsize,
-}
-
-/// Reads erasable fields in batches whose size adapts to the cluster's speed.
-struct FieldReader<'c> {
-    client: &'c Client,
-    unread: VecDeque<Seq>,
-    batch_size: usize,
 }
 
 /// Returns the attribute by decision ID.
@@ -88,14 +69,13 @@ pub(super) async fn from_contents(
     let mut field_names = BTreeSet::new();
     let mut count = 0;
     progress.needed.store(records.len(), Ordering::Relaxed);
-    let mut reader = FieldReader {
-        client,
-        unread: records.into(),
-        batch_size: BATCH_SIZE_MIN,
-    };
+    let (probes, rest) = records.split_at(records.len().min(PROBES));
+    for batch in [probes].into_iter().chain(rest.chunks(RECORDS_MAX)) {
+        if count >= PROBES && groups.is_empty() {
+            break;
+        }
 
-    while !reader.unread.is_empty() && (count < PROBES || !groups.is_empty()) {
-        for (seq, fields) in reader.next_batch().await? {
+        for (seq, fields) in erasable_fields(client, batch).await? {
             count += 1;
             match value_at(&fields, attribute) {
                 Some(value) => {
@@ -118,51 +98,35 @@ pub(super) async fn from_contents(
     Ok(groups)
 }
 
-impl FieldReader<'_> {
-    /// Returns the fields of at least one record. Reads that time out are repeated, because giving
-    /// up would waste all earlier ones, which are in the ledger for good.
-    async fn next_batch(&mut self) -> anyhow::Result<Vec<(Seq, Object)>> {
-        let mut records = Vec::new();
-        let mut failed_batches = 0;
-        while records.is_empty() {
-            let batch: Vec<_> = self
-                .unread
-                .drain(..self.batch_size.min(self.unread.len()))
-                .collect();
-            let started = Instant::now();
-            let results =
-                join_all(batch.iter().map(|seq| erasable_fields(self.client, *seq))).await;
-            for (seq, result) in batch.into_iter().zip(results) {
-                match result {
-                    Ok(fields) => records.push((seq, fields)),
-                    Err(error) if error.is_transient() && failed_batches < FAILED_BATCHES_MAX => {
-                        self.unread.push_back(seq);
-                    }
-                    Err(error) => return Err(error).context(format!("cannot read entry {seq}")),
-                }
-            }
+async fn erasable_fields(client: &Client, records: &[Seq]) -> anyhow::Result<Vec<(Seq, Object)>> {
+    let wanted: Vec<_> = records
+        .iter()
+        .map(|seq| Wanted::at(*seq, ERASABLE_FIELDS_ROLE))
+        .collect();
+    let mut reader = client.content_reader();
+    reader.prefetch(Access::Search, &wanted).await?;
 
-            if started.elapsed() > BATCH_TIME {
-                self.batch_size = (self.batch_size / 2).max(BATCH_SIZE_MIN);
-            } else if started.elapsed() < BATCH_TIME / 2 && !records.is_empty() {
-                self.batch_size = (self.batch_size * 2).min(BATCH_SIZE_MAX);
-            }
-
-            if records.is_empty() {
-                failed_batches += 1;
-                tokio::time::sleep(BATCH_TIME).await;
-            }
-        }
-        Ok(records)
+    let mut all = Vec::new();
+    for seq in records {
+        let fields = match reader
+            .read(*seq, ERASABLE_FIELDS_ROLE)
+            .await
+            .and_then(|stored| stored.whole())
+        {
+            // The record has no erasable fields, or they were erased after the snapshot.
+            Err(error) if error.error_code() == Some(ErrorCode::InvalidField) => None,
+            content => parse_erasable_fields(
+                &content
+                    .with_context(|| format!("cannot read entry {seq}"))?
+                    .value,
+            ),
+        };
+        all.push((
+            *seq,
+            fields
+                .and_then(|fields| fields.as_object().cloned())
+                .unwrap_or_default(),
+        ));
     }
-}
-
-async fn erasable_fields(client: &Client, seq: Seq) -> Result<Object, Error> {
-    let fields = match client.read_content(seq, ERASABLE_FIELDS_ROLE).await {
-        // The record has no erasable fields, or they were erased after the snapshot.
-        Err(error) if error.error_code() == Some(ErrorCode::InvalidField) => None,
-        content => parse_erasable_fields(&content?.value),
-    };
-    let fields = fields.and_then(|fields| fields.as_object().cloned());
-    Ok(fields.unwrap_or_default())
+    Ok(all)
 }

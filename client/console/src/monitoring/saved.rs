@@ -34,7 +34,7 @@ pub(crate) const FILE: &str = "fairness.toml";
 /// The subdirectory of the console's directory with the files that assign decisions to groups.
 pub(crate) const GROUPS_DIR: &str = "groups";
 
-/// The default pause after a run that read contents, since each read adds entries to the ledger.
+/// The default pause after a run that read contents, since reading adds entries to the ledger.
 const PAUSE_AFTER_READS: Duration = Duration::from_hours(24);
 
 /// After any other run, the pause is this many times as long as the run.
@@ -188,9 +188,7 @@ impl SavedAnalysis {
 
     /// Returns the latest result of exactly this definition.
     pub(crate) fn stored(&self, snapshot: &Snapshot) -> Option<AnalysisResult> {
-        snapshot
-            .derived
-            .read(&self.file_name(), &(env!("CARGO_PKG_VERSION"), self))
+        snapshot.derived.read(&self.file_name(), self)
     }
 
     fn file_name(&self) -> String {
@@ -270,11 +268,7 @@ impl SavedAnalysis {
     }
 
     fn store(&self, snapshot: &Snapshot, stored: &AnalysisResult) -> anyhow::Result<()> {
-        snapshot.derived.write(
-            &self.file_name(),
-            &(env!("CARGO_PKG_VERSION"), self),
-            stored,
-        );
+        snapshot.derived.write(&self.file_name(), self, stored);
 
         // Writing a derived file reports no error, so read it back.
         let is_stored = self

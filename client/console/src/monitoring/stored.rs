@@ -40,11 +40,7 @@ pub(super) struct Observation {
 /// Returns what a segment's observations depend on, besides its entries.
 fn basis(segment: &Segment, first: Seq) -> impl Serialize {
     // A record's mandate is an earlier entry, so only pruning changes it.
-    (
-        env!("CARGO_PKG_VERSION"),
-        first.0,
-        segment.copies.as_slice(),
-    )
+    (first.0, segment.copies.as_slice())
 }
 
 /// Returns the series in which a segment has a value, each with whether a call has it or a

@@ -23,8 +23,9 @@ use sha2::Sha256;
 
 pub(crate) const DIRECTORY: &str = "derived";
 
-/// Change this whenever a stored type, or the way in which it is computed, changes.
-const FORMAT: &str = "candor-console derived 4";
+/// Change this whenever a stored type, or the way in which it is computed, changes. That includes
+/// the rules of verdicts and analyses: a new version alone derives nothing again.
+const FORMAT: &str = "candor-console derived 5";
 
 pub(super) const TAG_BYTES: usize = 32;
 const KEY_ID_LEN: usize = 16;
@@ -54,10 +55,17 @@ impl Key {
         Self(Hmac::new_from_slice(secret).expect("invariant: HMAC takes keys of any length"))
     }
 
-    /// Combines the secrets of a `client.toml`: its token, private key and tenant key. Without any,
-    /// the key is random, and so no file outlasts the process.
+    /// Takes the tenant key of a `client.toml`, which outlasts its token and private key, or else
+    /// those. Without any, the key is random, and so no file outlasts the process.
     pub(crate) fn from_config(path: &Path) -> anyhow::Result<Self> {
         let config = Config::read(path)?;
+        if let Some(tenant_key) = config.tenant_key {
+            // Not the ring's file, which is no secret if it is wrapped.
+            return Ok(Self::new(
+                KeyRing::from(tenant_key).to_secret_text().as_bytes(),
+            ));
+        }
+
         let connection = Connection::read(path)?;
         let private_key = connection
             .tls
@@ -68,10 +76,6 @@ impl Key {
         if let Some(path) = private_key {
             secrets.push(fs::read(&path).with_context(|| format!("`{}`", path.display()))?);
         }
-
-        // Not the ring's file, which is no secret if it is wrapped.
-        let ring = config.tenant_key.map(KeyRing::from);
-        secrets.extend(ring.map(|ring| ring.to_secret_text().as_bytes().to_vec()));
 
         if secrets.iter().all(Vec::is_empty) {
             return Ok(Self::new(&rand::random::<[u8; 32]>()));

@@ -13,6 +13,8 @@ pub(super) const HASH_BITS: usize = 8 * HASH_BYTES;
 #[derive(Clone, Copy)]
 pub(crate) enum KeyColumn {
     Decision,
+    /// Every ID and API key that a record has. It is no column of the tables.
+    Id,
     /// Every person that a record names, not only the first.
     Person,
     Subject,
@@ -23,11 +25,18 @@ pub(crate) enum KeyColumn {
 pub(crate) struct Filter(Vec<u64>);
 
 impl KeyColumn {
-    pub(crate) const ALL: [Self; 4] = [Self::Decision, Self::Person, Self::Subject, Self::Trace];
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Decision,
+        Self::Id,
+        Self::Person,
+        Self::Subject,
+        Self::Trace,
+    ];
 
     pub(crate) fn column(self) -> &'static str {
         match self {
             Self::Decision => "decision",
+            Self::Id => "any-id",
             Self::Person => "person",
             Self::Subject => "subject",
             Self::Trace => "trace_id",

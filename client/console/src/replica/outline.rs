@@ -121,6 +121,11 @@ impl Outline {
             .is_some_and(|values| values.as_ref().is_none_or(passes))
     }
 
+    /// Returns a column's distinct values, unless they are too many.
+    pub(crate) fn values(&self, column: &str) -> Option<&[String]> {
+        self.columns.get(column).map_or(Some(&[]), Option::as_deref)
+    }
+
     pub(crate) fn may_have_kind(&self, kinds: &[&str]) -> bool {
         self.may_have("kind", |kind| kinds.contains(&kind))
     }

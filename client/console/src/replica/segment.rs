@@ -11,8 +11,9 @@ use std::time::SystemTime;
 
 use anyhow::{Context as _, ensure};
 use candor_ledger::digest::sha256_parts;
-use candor_ledger::entry::{Entry, tenant};
+use candor_ledger::entry::{Body, Entry, tenant};
 use candor_ledger::ids::TreeSize;
+use candor_ledger::search_names;
 use candor_ledger::tree::{Frontier, NodeHash};
 use datafusion::arrow::array::{BooleanArray, RecordBatch, StringArray};
 use datafusion::arrow::compute::kernels::cmp::eq;
@@ -373,10 +374,24 @@ impl Segment {
         }
     }
 
+    fn id_filter(&self) -> anyhow::Result<Filter> {
+        let mut ids = Vec::new();
+        for line in self.read_rows(&["line"], None)?.texts("line").values() {
+            if let Body::RecordAdd(add) = Entry::parse(line.as_bytes())?.body {
+                ids.extend(search_names::ids(&add.record).map(|(_, id)| id.into_owned()));
+            }
+        }
+        Ok(Filter::from_values(ids.iter().map(String::as_str)))
+    }
+
     /// Returns a filter of all tenants' entries.
     pub(crate) fn filter(&self, key_column: KeyColumn) -> anyhow::Result<Filter> {
         let column = key_column.column();
         self.derive(&format!("{column}-filter"), &(), || {
+            if let KeyColumn::Id = key_column {
+                return self.id_filter();
+            }
+
             let mut further_persons = Vec::new();
             if let KeyColumn::Person = key_column {
                 let rows = self.read_rows(&["line"], None)?;

@@ -21,7 +21,7 @@ use super::segment::Segment;
 use super::seq_set::SeqSet;
 
 /// The number of entries that are in memory at once while cases are read.
-const BATCH_ENTRIES: usize = 100_000;
+const BATCH_ENTRIES: usize = 30_000;
 
 /// The replica at one checkpoint.
 #[derive(Clone)]
@@ -50,6 +50,8 @@ pub(crate) type Cases = HashMap<String, Vec<u64>>;
 /// Which entries to find, and by which key. The tenant's register is no case.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Selection {
+    /// Every entry, by case.
+    All,
     /// Decisions, by case.
     Decisions,
     /// Records, by case. They decide its answers.
@@ -200,6 +202,7 @@ impl Selection {
         for (row, seq) in rows.seqs().iter().enumerate() {
             let is_record = kinds.get(row).is_some_and(|kind| kind != tenant::KIND);
             let is_selected = match self {
+                Self::All => true,
                 Self::Decisions => kinds.get(row) == Some(RecordKind::Decision.name()),
                 Self::Records => is_record,
                 Self::Judged | Self::BySubject => {
@@ -215,7 +218,7 @@ impl Selection {
 
     fn key(self) -> KeyColumn {
         match self {
-            Self::Decisions | Self::Records | Self::Judged => KeyColumn::Decision,
+            Self::All | Self::Decisions | Self::Records | Self::Judged => KeyColumn::Decision,
             Self::BySubject => KeyColumn::Subject,
         }
     }

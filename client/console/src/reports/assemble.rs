@@ -17,6 +17,7 @@ use candor_ledger::rules::roles;
 use candor_ledger::rules::settings;
 use candor_ledger::tree::leaf_hash;
 use candor_records::findings::UNVERSIONED;
+use candor_report::case_file::CaseTally;
 use candor_report::{Bundle, Completeness, ENTRIES_MAX, Expired, ModelName, Outline, Scope, Span};
 
 use super::proof::ProofBasis;
@@ -31,6 +32,7 @@ const FIRST_HEAD_WAIT: Duration = Duration::from_secs(10);
 const HEAD_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The inputs of a bundle.
+#[derive(Clone, Copy)]
 pub(super) struct Assembler<'a> {
     pub(super) client: &'a Client,
     /// The replica's entries in scope.
@@ -40,6 +42,8 @@ pub(super) struct Assembler<'a> {
     /// The IDs of the cases to start from. The proof may add others.
     pub(super) ids: &'a [String],
     pub(super) approvers: &'a [String],
+    /// The sums of the case file, if the cases are only its examples.
+    pub(super) tally: Option<&'a CaseTally>,
 }
 
 impl Assembler<'_> {
@@ -48,13 +52,7 @@ impl Assembler<'_> {
         &self,
         basis: ProofBasis,
     ) -> anyhow::Result<Option<(Bundle, Outline)>> {
-        let note = basis.checkpoint.note().encode();
-        let mut bundle = Bundle::new(self.client.tenant(), self.scope.clone(), basis.last, note);
-        bundle.completeness = basis.completeness.clone();
-        bundle.events_after = basis.events_after.map(|seq| seq.0);
-        bundle.set_register(&basis.register);
-        bundle.set_expiries(&basis.expiries);
-
+        let mut bundle = self.empty_bundle(&basis);
         let mut wanted = self.replicated_entries(basis.last).await?;
         wanted.extend(&basis.entries);
         if matches!(basis.completeness, Completeness::Missing(_)) {
@@ -79,11 +77,10 @@ impl Assembler<'_> {
                 return Ok(None);
             }
 
-            let spans = group_into_ranges(&wanted)
-                .into_iter()
-                .map(|range| self.prove_span(range, &wanted, &basis))
-                .collect();
-            bundle.spans.append(&mut concurrently(spans).await?);
+            bundle
+                .spans
+                .append(&mut self.prove_entries(&wanted, &basis).await?);
+
             let outline = bundle
                 .outline()
                 .map_err(|finding| anyhow!("a proof is invalid: {finding}"))?;
@@ -103,9 +100,40 @@ impl Assembler<'_> {
             }
         };
 
+        included.extend(
+            self.tally
+                .into_iter()
+                .flat_map(CaseTally::dates)
+                .map(|(seq, _)| seq),
+        );
         self.attach_outside_proofs(&mut bundle, &basis, &included)
             .await?;
         Ok(Some((bundle, outline)))
+    }
+
+    pub(super) fn empty_bundle(&self, basis: &ProofBasis) -> Bundle {
+        let note = basis.checkpoint.note().encode();
+        let mut bundle = Bundle::new(self.client.tenant(), self.scope.clone(), basis.last, note);
+        bundle.completeness = basis.completeness.clone();
+        bundle.events_after = basis.events_after.map(|seq| seq.0);
+        bundle.set_register(&basis.register);
+        bundle.set_expiries(&basis.expiries);
+        bundle.figures = self.tally.map(|tally| tally.figures().clone());
+        bundle
+    }
+
+    pub(super) async fn prove_entries(
+        &self,
+        wanted: &BTreeSet<Seq>,
+        basis: &ProofBasis,
+    ) -> anyhow::Result<Vec<Span>> {
+        let ranges = group_into_ranges(wanted).into_iter();
+        concurrently(
+            ranges
+                .map(|range| self.prove_span(range, wanted, basis))
+                .collect(),
+        )
+        .await
     }
 
     /// Returns the replica's entries about the cases. For a person it returns only cached results,
@@ -161,7 +189,7 @@ impl Assembler<'_> {
 
     /// Returns the models' events and the tenant's roles, and notes in the bundle which of the
     /// events' actors the console lists as approvers.
-    async fn model_entries(
+    pub(super) async fn model_entries(
         &self,
         used: &BTreeSet<ModelName>,
         bundle: &mut Bundle,
@@ -218,8 +246,13 @@ impl Assembler<'_> {
             seqs.extend(all.filter(|seq| seq.0 <= bundle.last));
         }
 
+        self.set_approvers(bundle, |actor| actors.contains(actor));
+        Ok(seqs)
+    }
+
+    pub(super) fn set_approvers(&self, bundle: &mut Bundle, is_involved: impl Fn(&String) -> bool) {
         let among_actors = |listed: &[String]| {
-            let involved = listed.iter().filter(|actor| actors.contains(*actor));
+            let involved = listed.iter().filter(|actor| is_involved(actor));
             (!listed.is_empty()).then(|| involved.cloned().collect())
         };
         bundle.approvers = among_actors(self.approvers);
@@ -228,7 +261,6 @@ impl Assembler<'_> {
                 .former_approvers
                 .push((until.0, among_actors(&listed)));
         }
-        Ok(seqs)
     }
 
     /// Reads the lifecycles of the subjects that have entries. A model that was never registered
@@ -276,9 +308,13 @@ impl Assembler<'_> {
     /// Returns whether the ledger is witnessed. An anchor that has just started serves its index
     /// before it has stored its first head, so this waits a little for one.
     async fn has_heads(&self) -> anyhow::Result<bool> {
+        // One machine has no witness by default, and each of its reports would wait in vain.
+        let policy = self.client.policy();
+        let is_alone = policy.witnesses().is_empty()
+            && policy.members().is_some_and(|members| members.len() == 1);
         let deadline = Instant::now() + self.args.cosignature_timeout().min(FIRST_HEAD_WAIT);
         while self.client.stored_heads(1).await?.is_empty() {
-            if Instant::now() >= deadline {
+            if Instant::now() >= deadline || is_alone {
                 return Ok(false);
             }
             tokio::time::sleep(HEAD_POLL_INTERVAL).await;

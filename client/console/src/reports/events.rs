@@ -27,6 +27,8 @@ pub(super) struct PeriodEvents<'a> {
     pub(super) snapshot: &'a Snapshot,
     pub(super) judge: &'a Judge,
     pub(super) scope: &'a Scope,
+    /// Whether a case file has every event of the scope, also those of cases that are not named.
+    pub(super) has_case_file: bool,
 }
 
 impl PeriodEvents<'_> {
@@ -37,23 +39,29 @@ impl PeriodEvents<'_> {
         let counter = EventCounter::new(self.scope, cases);
         let mut counter = counter.context("the period is invalid")?;
 
+        let mut add = |entry: &Entry| {
+            let is_in_file = self.has_case_file && self.scope.selects(entry, &period);
+            if entry.seq <= last && !is_in_file {
+                counter.add(entry);
+            }
+        };
         let mut steps = block_in_place(|| {
             for part in snapshot.parts() {
-                strays::each_possible_event(part, &period, |entry| {
-                    if entry.seq <= last {
-                        counter.add(entry);
-                    }
-                })?;
+                strays::each_possible_event(part, &period, &mut add)?;
             }
             strays::steps(snapshot)
         })?;
+        newer_entries(self.client, snapshot, last)
+            .await?
+            .iter()
+            .for_each(add);
+
         steps.retain(|step| step.seq <= last);
         if !steps.is_empty() || self.scope.category.is_some() {
             for labels in block_in_place(|| strays::sum_labels(snapshot))?.keys() {
                 counter.add_known(labels);
             }
         }
-        self.add_newer_entries(&mut counter, last).await?;
 
         let (mut counts, suspects) = counter.finish(&steps, &self.judge.models.approvals);
         counts.breaches = self.count_breaches(suspects).await?;
@@ -63,33 +71,6 @@ impl PeriodEvents<'_> {
         counts.is_partial =
             snapshot.first != Seq(0) && oldest.is_none_or(|span| period.start().0 <= span.first);
         Ok(counts)
-    }
-
-    /// Adds the entries by which the index is ahead of the replica.
-    async fn add_newer_entries(
-        &self,
-        counter: &mut EventCounter<'_>,
-        last: Seq,
-    ) -> anyhow::Result<()> {
-        let first = Seq(self.snapshot.tail.seqs.end);
-        if first > last {
-            return Ok(());
-        }
-
-        let checkpoint = self.client.checkpoint(None).await?;
-        let mut reader = self.client.range(first, last, checkpoint)?;
-        while let Some(page) = reader.page().await? {
-            for item in page {
-                let RangeItem::Entry(line) = item else {
-                    continue;
-                };
-                let entry = Entry::parse(&line)?;
-                if entry.tenant == self.client.tenant() {
-                    counter.add(&entry);
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Counts the cases that broke a mandate. A misspelt model always lacks its approval, so that
@@ -128,4 +109,28 @@ pub(super) fn describe_open(counts: &EventCounts) -> Option<String> {
             causes.join("; ")
         )
     })
+}
+
+/// Returns the tenant's entries by which the index is ahead of the replica.
+pub(super) async fn newer_entries(
+    client: &Client,
+    snapshot: &Snapshot,
+    last: Seq,
+) -> anyhow::Result<Vec<Entry>> {
+    let mut entries = Vec::new();
+    let first = Seq(snapshot.tail.seqs.end);
+    if first > last {
+        return Ok(entries);
+    }
+
+    let mut reader = client.range(first, last, client.checkpoint(None).await?)?;
+    while let Some(page) = reader.page().await? {
+        for item in page {
+            if let RangeItem::Entry(line) = item {
+                entries.push(Entry::parse(&line)?);
+            }
+        }
+    }
+    entries.retain(|entry| entry.tenant == client.tenant());
+    Ok(entries)
 }

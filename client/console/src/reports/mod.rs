@@ -14,6 +14,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::verify::Fault;
 use candor_records::names;
 use candor_records::settings::Settings;
+use candor_report::case_file::CaseTally;
 use candor_report::summary::{StatedQuestion, Summary, of_report};
 use candor_report::{
     Bundle, Completeness, DETAILED_MAX, ENTRIES_MAX, Expected, Expired, Gap, Outline,
@@ -27,6 +28,8 @@ mod assemble;
 pub(crate) mod backdated;
 pub(crate) mod candidates;
 mod case;
+pub(crate) mod case_file;
+pub(crate) mod command;
 mod events;
 mod explanations;
 mod heads;
@@ -42,6 +45,7 @@ pub(crate) mod table;
 mod tests;
 pub(crate) mod verdict;
 
+use self::case_file::{CaseOutput, CaseWriter, WrittenCases};
 use crate::governance::Judge;
 use crate::replica::Snapshot;
 use crate::replica::filter::{Filter, KeyColumn};
@@ -148,6 +152,9 @@ pub(crate) struct ReportArgs {
     /// bare number is in seconds.
     #[arg(long, value_name = "DURATION", value_parser = candor_runtime::duration::parse_or_seconds)]
     wait: Option<Duration>,
+    /// For tests: write a case file, with parts of so many entries.
+    #[arg(long, hide = true)]
+    part_entries: Option<usize>,
 }
 
 /// A part of a report that tells something about other people, other cases or the operator.
@@ -177,8 +184,10 @@ pub(crate) struct Sources<'a> {
 }
 
 /// A finished report.
+#[derive(Clone)]
 pub(crate) struct Report {
     pub(crate) html: String,
+    pub(crate) has_case_file: bool,
     /// The verdict for a recipient who has the console's own policy.
     pub(crate) verdict: Summary,
     /// The things that its sender should know.
@@ -261,7 +270,11 @@ impl CaseFilter {
         if self.report_scope().is_period() {
             let all = sources.engine.tables(snapshot, tenant, None).await?;
             let (sql, params) = self.query()?;
-            let ids = read_ids(&all, sql, params).await?;
+            let ids = read_ids(&all, &format!("{sql} LIMIT {ENTRIES_MAX}"), params).await?;
+            if ids.len() == ENTRIES_MAX {
+                return sources.engine.tables(snapshot, tenant, Some(scope)).await;
+            }
+
             let filter = Filter::from_values(ids.iter().map(String::as_str));
             let find = || snapshot.parts_with(KeyColumn::Decision, &filter, u64::MAX);
             let parts = tokio::task::block_in_place(find)?;
@@ -338,7 +351,12 @@ impl CaseFilter {
 
 impl ReportArgs {
     /// Makes the report, and verifies it before anybody can send it.
-    pub(crate) async fn report(mut self, sources: &Sources<'_>) -> anyhow::Result<Report> {
+    /// Without an `output`, a period that is too large for one page has no proof of completeness.
+    pub(crate) async fn report(
+        mut self,
+        sources: &Sources<'_>,
+        output: Option<CaseOutput<'_>>,
+    ) -> anyhow::Result<Report> {
         let client = sources.client;
         let snapshot = sources.snapshot;
         let settings = &*snapshot.settings;
@@ -352,24 +370,17 @@ impl ReportArgs {
         let scope = self.filter.report_scope();
         let tables = self.filter.tables(sources).await?;
         let judge = Judge::load(snapshot, sources.folder)?;
-        let events = PeriodEvents {
+        let issuer = issuer::describe(client, settings, candor_runtime::now()).await?;
+        let mut events = PeriodEvents {
             client,
             snapshot,
             judge: &judge,
             scope: &scope,
+            has_case_file: false,
         };
-        let (ids, period_cases) = select_cases(&tables, &events).await?;
-
-        let assembler = Assembler {
-            client,
-            tables: &tables,
-            scope: &scope,
-            args: &self,
-            ids: &ids,
-            approvers: &judge.approvers,
-        };
-        let basis = ProofBasis::request(sources, &scope, &self, period_cases).await?;
-        let (mut bundle, outline) = self.assemble_what_fits(snapshot, assembler, basis).await?;
+        let assembly = self.assemble(sources, &tables, &events, &issuer, output);
+        let (mut bundle, outline, written) = Box::pin(assembly).await?;
+        events.has_case_file = written.is_some();
 
         let mut warnings = warnings(&bundle, &outline);
         warnings.append(&mut review.warnings);
@@ -379,7 +390,7 @@ impl ReportArgs {
             filter: &self.filter,
             laws,
             explained: self
-                .add_details(client, &mut bundle, &outline, &ids, &mut warnings)
+                .add_details(client, &mut bundle, &outline, &tables, &mut warnings)
                 .await?,
         };
         annexes.add_to(&mut bundle).await?;
@@ -389,12 +400,15 @@ impl ReportArgs {
         let tests = remarks::tests(sources, &scope, &outline.models)?;
         stated.remarks.extend(tests);
         stated.remarks.extend(remarks::recoveries(sources, &scope));
-        stated.issuer = Some(issuer::describe(client, settings, candor_runtime::now()).await?);
+        stated.issuer = Some(issuer);
         if scope.person.is_none() {
             stated.tokens = Some(issuer::tokens(client, &outline.actors).await);
         }
         if scope.is_period() {
-            let counts = events.count(&outline.cases, Seq(bundle.last)).await?;
+            let cases = written
+                .as_ref()
+                .map_or(&outline.cases, |written| &written.mixed);
+            let counts = events.count(cases, Seq(bundle.last)).await?;
             let strays = events::describe_open(&counts);
             warnings.extend(strays.map(|strays| format!("{strays}: see the findings")));
             stated.events = Some(counts);
@@ -404,7 +418,9 @@ impl ReportArgs {
 
         warnings.extend(self.warn_of_missing_contents(&scope, outline.cases.len()));
 
-        let (html, verdict) = tokio::task::block_in_place(|| render_and_verify(&bundle, client))?;
+        let tally = written.as_ref().map(|written| &written.tally);
+        let (html, verdict) =
+            tokio::task::block_in_place(|| render_and_verify(&bundle, tally, client))?;
         let has_unproved = verdict
             .contents()
             .is_some_and(|contents| contents.counts.unproved > 0);
@@ -413,6 +429,7 @@ impl ReportArgs {
         }
         Ok(Report {
             html,
+            has_case_file: written.is_some(),
             verdict,
             warnings,
         })
@@ -452,6 +469,68 @@ impl ReportArgs {
 
     fn cosignature_timeout(&self) -> Duration {
         self.wait.unwrap_or(DEFAULT_WAIT)
+    }
+
+    /// Puts the cases on the page if they fit there with their proof, and else into a case file.
+    async fn assemble(
+        &self,
+        sources: &Sources<'_>,
+        tables: &Tables,
+        events: &PeriodEvents<'_>,
+        issuer: &candor_report::Issuer,
+        output: Option<CaseOutput<'_>>,
+    ) -> anyhow::Result<(Bundle, Outline, Option<WrittenCases>)> {
+        let scope = events.scope;
+        let assembler = Assembler {
+            client: sources.client,
+            tables,
+            scope,
+            args: self,
+            ids: &[],
+            approvers: &events.judge.approvers,
+            tally: None,
+        };
+        let Some(CaseOutput { file, progress }) = output else {
+            return self.assemble_page(sources, events, assembler).await;
+        };
+        if !scope.is_period() || self.no_proof {
+            return self.assemble_page(sources, events, assembler).await;
+        }
+
+        let count = read_ids(tables, "SELECT COUNT(*) FROM entries", Vec::new()).await?;
+        let entries: usize = count.concat().parse()?;
+        if entries <= self.part_entries.unwrap_or(ENTRIES_MAX) {
+            let page = self.assemble_page(sources, events, assembler).await?;
+            if !is_too_large(&page.0)? {
+                return Ok(page);
+            }
+        }
+
+        let Some(writer) =
+            CaseWriter::start(sources, assembler, issuer, CaseOutput { file, progress }).await?
+        else {
+            return self.assemble_page(sources, events, assembler).await;
+        };
+        let (bundle, outline, written) = Box::pin(writer.write(entries)).await?;
+        Ok((bundle, outline, Some(written)))
+    }
+
+    async fn assemble_page(
+        &self,
+        sources: &Sources<'_>,
+        events: &PeriodEvents<'_>,
+        assembler: Assembler<'_>,
+    ) -> anyhow::Result<(Bundle, Outline, Option<WrittenCases>)> {
+        let (ids, period_cases) = select_cases(assembler.tables, events).await?;
+        let basis = ProofBasis::request(sources, events.scope, self, period_cases).await?;
+        let assembler = Assembler {
+            ids: &ids,
+            ..assembler
+        };
+        let (bundle, outline) = self
+            .assemble_what_fits(sources.snapshot, assembler, basis)
+            .await?;
+        Ok((bundle, outline, None))
     }
 
     /// Assembles the most that fits: everything, all cases without the proof, or the newest cases.
@@ -495,7 +574,7 @@ impl ReportArgs {
         client: &Client,
         bundle: &mut Bundle,
         outline: &Outline,
-        all_ids: &[String],
+        tables: &Tables,
         warnings: &mut Vec<String>,
     ) -> anyhow::Result<BTreeSet<Seq>> {
         let listed: BTreeSet<_> = outline.cases.iter().collect();
@@ -505,10 +584,12 @@ impl ReportArgs {
         } else {
             &first
         };
-        let mut ids = detailed.clone();
+        let mut all_ids = Vec::new();
         if self.evidence.is_some() {
-            ids.extend(all_ids);
+            all_ids = read_ids(tables, CASE_IDS_SQL, Vec::new()).await?;
         }
+        let mut ids = detailed.clone();
+        ids.extend(&all_ids);
 
         let mut fetches = Vec::new();
         for id in ids {
@@ -541,6 +622,14 @@ impl ReportArgs {
         }
         Ok(explained)
     }
+}
+
+/// Returns whether a bundle lacks its proof for want of room, or would leave none for its page.
+fn is_too_large(bundle: &Bundle) -> anyhow::Result<bool> {
+    Ok(
+        matches!(bundle.completeness, Completeness::Missing(Gap::TooLarge))
+            || serde_json::to_vec(bundle)?.len() > REPORT_LEN_MAX / 8 * 7,
+    )
 }
 
 /// Runs some requests at a time, and returns their results in order.
@@ -610,7 +699,11 @@ async fn read_ids(
 }
 
 /// Returns the report's HTML and its verdict. Fails if it is too large, or does not verify.
-fn render_and_verify(bundle: &Bundle, client: &Client) -> anyhow::Result<(String, Summary)> {
+fn render_and_verify(
+    bundle: &Bundle,
+    tally: Option<&CaseTally>,
+    client: &Client,
+) -> anyhow::Result<(String, Summary)> {
     let html = bundle.render().map_err(|finding| anyhow!("{finding}"))?;
     ensure!(
         html.len() <= REPORT_LEN_MAX,
@@ -624,8 +717,15 @@ fn render_and_verify(bundle: &Bundle, client: &Client) -> anyhow::Result<(String
     let mut expected = Expected::default();
     expected.index.allow_unchecked = true;
     let options = AuditOptions::default();
-    let verified = candor_report::verify(&html, &parsed, client.policy(), &expected, &options)
-        .map_err(|problem| anyhow!(problem))?;
+    let verified = candor_report::verify_with_cases(
+        &html,
+        &parsed,
+        tally,
+        client.policy(),
+        &expected,
+        &options,
+    )
+    .map_err(|problem| anyhow!(problem))?;
     let findings = &verified.report.findings;
 
     // The recipient's policy may differ from this client's, so only contradictions count.

@@ -147,6 +147,8 @@ impl PeriodCases {
 
         PeriodRequest {
             tenant: tenant.to_owned(),
+            for_case_file: false,
+            to: None,
             min_size,
             events: wire_events(&self.scope, &self.period),
             cases: cases.chain([roles]).collect(),

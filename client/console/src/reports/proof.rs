@@ -66,15 +66,11 @@ impl ProofBasis {
             return without_proof(Gap::NotRequested);
         }
 
-        let variable = std::env::var(INDEX_VARIABLE)
-            .ok()
-            .filter(|address| !address.is_empty());
-        let Some(address) = variable.or(Connection::read(sources.config)?.index) else {
+        let Some(options) = index_options(sources)? else {
             return without_proof(Gap::NoIndex);
         };
 
         mark_end_of_period(sources, scope).await;
-        let options = IndexOptions::new(address);
         let PeriodMarkers {
             events_after,
             seal_before,
@@ -134,7 +130,7 @@ impl ProofBasis {
         })
     }
 
-    async fn from_excerpts(
+    pub(super) async fn from_excerpts(
         client: &Client,
         scope: &Scope,
         last: Seq,
@@ -157,6 +153,15 @@ impl ProofBasis {
             entries,
         })
     }
+}
+
+/// Returns `None` if no index is configured.
+pub(super) fn index_options(sources: &Sources<'_>) -> anyhow::Result<Option<IndexOptions>> {
+    let variable = std::env::var(INDEX_VARIABLE)
+        .ok()
+        .filter(|address| !address.is_empty());
+    let address = variable.or(Connection::read(sources.config)?.index);
+    Ok(address.map(IndexOptions::new))
 }
 
 /// Returns a checkpoint that covers the newest record of a proof.
@@ -266,7 +271,7 @@ fn shows_guessable_person(tenant: &str, scope: &Scope, runs: &[RunProof]) -> boo
 }
 
 /// Only a later entry proves that a period is over, and an idle ledger has none.
-async fn mark_end_of_period(sources: &Sources<'_>, scope: &Scope) {
+pub(super) async fn mark_end_of_period(sources: &Sources<'_>, scope: &Scope) {
     let since_last_seal = sources.snapshot.checkpoint.sealed()..candor_runtime::now();
     if scope
         .period()

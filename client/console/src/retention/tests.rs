@@ -436,7 +436,7 @@ fn only_an_erasure_within_a_minimum_is_found_even_if_the_rule_was_gone_for_a_mom
             let mut args = ReportArgs::default();
             args.filter.category = Some(category.to_owned());
             args.no_proof = true;
-            let report = Box::pin(args.report(&sources)).await.unwrap();
+            let report = Box::pin(args.report(&sources, None)).await.unwrap();
             assert_eq!(
                 report.html.contains("erased within the minimum period"),
                 is_listed

@@ -113,6 +113,19 @@ impl Engine {
         })
     }
 
+    /// Returns an engine that shares everything else with this one.
+    pub(crate) fn with_time_limit(&self, time: Duration) -> Self {
+        Self {
+            summaries: Arc::clone(&self.summaries),
+            runtime: Arc::clone(&self.runtime),
+            limits: Limits {
+                time,
+                ..self.limits
+            },
+            permits: Arc::clone(&self.permits),
+        }
+    }
+
     /// Registers the tables, optionally restricted to a tenant and a scope. The scope does not
     /// apply to `lifecycle`.
     pub(crate) async fn tables(

@@ -21,6 +21,7 @@ struct HandoverPage {
     /// The class and the markup of the report's own headline.
     headline: Option<(&'static str, String)>,
     is_proved: bool,
+    has_case_file: bool,
     outcome: &'static str,
     verdict: Vec<(&'static str, String)>,
     warnings: Vec<String>,
@@ -38,6 +39,7 @@ pub(super) fn page(mut report: Report) -> PageResult {
         outcome: outcome.as_str(),
         verdict: report.verdict.lines(candor_runtime::now(), "the report"),
         warnings: report.warnings,
+        has_case_file: report.has_case_file,
         report: base64(report.html.as_bytes()),
     })
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
+use axum::response::IntoResponse;
 use axum::routing::get;
 use candor_client::{Error, ErrorCode};
 
@@ -23,7 +24,7 @@ async fn live(State(console): Shared) -> (StatusCode, String) {
 }
 
 /// Fails while the pages cannot show the ledger as it is.
-async fn ready(State(console): Shared) -> (StatusCode, String) {
+async fn ready(State(console): Shared) -> impl IntoResponse {
     let mut problems = lasting_problems(&console);
     let health = console.health();
     if health.refresh_error.is_some() && problems.is_empty() {
@@ -32,7 +33,7 @@ async fn ready(State(console): Shared) -> (StatusCode, String) {
     if matches!(health.checked, Some((_, CheckResult::Invalid(_)))) {
         problems.push("the replica failed verification: see the page Integrity");
     }
-    respond(&problems)
+    (console.volume.header(), respond(&problems))
 }
 
 /// Returns the problems that only an operator can fix.

@@ -14,6 +14,7 @@ use axum::routing::{get, post};
 use candor_client::{Client, Poller, Story};
 use candor_ledger::time::Micros;
 use candor_runtime::now;
+use candor_storage::volume::VolumeMeter;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
@@ -60,6 +61,7 @@ mod queries;
 pub(crate) mod range;
 mod refusal;
 mod report;
+mod report_job;
 mod retracted;
 mod return_to;
 mod search;
@@ -133,6 +135,8 @@ struct Console {
     /// Serializes changes of the saved analyses.
     analyses_file: tokio::sync::Mutex<()>,
     searches: search::phrase::PhraseRuns,
+    reports: report_job::ReportJobs,
+    volume: VolumeMeter,
     trails: case::Trails,
     monitor: Arc<Monitor>,
     retracted: retracted::RetractedCases,
@@ -275,6 +279,8 @@ fn pages(console: &Arc<Console>) -> Router {
         .route("/sql", get(queries::sql))
         .route("/reports", get(report::form_page))
         .route("/report", get(report::report).post(report::report))
+        .route("/reports/large", get(report_job::page))
+        .route("/reports/large/cases", get(report_job::case_file))
         .route("/reports/policy", get(handover::policy))
         .route("/reports/verifier", get(handover::verifier))
         .merge(models::routes())
@@ -330,6 +336,7 @@ impl Console {
             retracted: retracted::RetractedCases::default(),
             replica: options.replica,
             engine: Engine::new(LIMITS)?,
+            volume: VolumeMeter::new(options.folder.clone()),
             folder: options.folder,
             config: options.config,
             sessions: Sessions::new(with_sign_in_link),
@@ -339,6 +346,7 @@ impl Console {
             analyses: fairness::AnalysisRuns::default(),
             analyses_file: tokio::sync::Mutex::default(),
             searches: search::phrase::PhraseRuns::default(),
+            reports: report_job::ReportJobs::default(),
             trails: case::Trails::default(),
             scrapers: alerts::Scrapers::default(),
             submissions: submission::Submissions::default(),

@@ -49,7 +49,7 @@ impl Console {
         // The query selects nothing, but brings the stored verdicts up to date.
         let (view, judge, ()) = self.query_verdicts(|_| Ok(())).await?;
         let snapshot = &view.snapshot;
-        let basis = (env!("CARGO_PKG_VERSION"), snapshot.first.0);
+        let basis = snapshot.first.0;
         let stored = snapshot.derived.read(PROGRESS_FILE, &basis);
         let start = stored.unwrap_or(0).max(*next);
 

@@ -4,17 +4,18 @@ use anyhow::anyhow;
 use askama::Template;
 use axum::Form;
 use axum::extract::{Query, State};
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use clap::ValueEnum as _;
 use serde::Deserialize;
 
+use super::Shared;
 use super::error::{PageError, PageResult, render};
 use super::form::{InField as _, invalid};
 use super::frame::Frame;
 use super::queries::file;
 use super::range::zoned_bound;
+use super::report_job;
 use super::session::User;
-use super::{Shared, handover};
 use crate::reports::law::Law;
 use crate::reports::{Disclosure, ReportArgs, Sources};
 use crate::sql::saved::time_bound;
@@ -105,6 +106,10 @@ pub(super) async fn report(
     time_bound("since", filter.since.as_deref().unwrap_or_default()).in_field("since")?;
     filter.check_period().in_field("until")?;
 
+    if shows_verdict {
+        return report_job::start(console, user, args).await;
+    }
+
     let sources = Sources {
         client: &user.client,
         engine: &console.engine,
@@ -112,10 +117,7 @@ pub(super) async fn report(
         folder: &console.folder,
         config: &console.config,
     };
-    let report = args.report(&sources).await?;
-    if shows_verdict {
-        return Ok(handover::page(report)?.into_response());
-    }
+    let report = args.report(&sources, None).await?;
     Ok(file(
         report.html.into(),
         "text/html; charset=utf-8",

@@ -148,6 +148,7 @@ pub(super) async fn sign_out(State(console): Shared, headers: HeaderMap) -> Redi
         session_secret(&headers).and_then(|secret| console.sessions.open.lock().remove(&secret));
     if let Some(session) = session {
         console.searches.end(&session.form_token);
+        console.reports.end(&session.form_token);
     }
     Redirect::to("/sign-in")
 }

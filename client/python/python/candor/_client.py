@@ -26,7 +26,7 @@ from candor._erasure import (
     to_preview,
     to_review,
 )
-from candor._frames import FrameBuilder, add_content, to_roles, unless_erased
+from candor._frames import FrameBuilder, to_roles
 from candor._outcomes import to_outcomes
 from candor._recent import forget_persons
 from candor._redirection import Redirection
@@ -489,7 +489,7 @@ class Client(_Base):
         """Returns the records that match the filters of `find` as a pandas `DataFrame`.
 
         It has a column for each permanent field, and the newest `limit` records. `contents` names
-        the roles to read too, such as `["input"]`. Each of those reads is recorded in the ledger.
+        the roles to read too, such as `["input"]`. The ledger records which ones were read.
         """
         if limit is not None and limit < 1:
             raise invalid("limit", "must be at least 1")
@@ -536,9 +536,8 @@ class Client(_Base):
         return frame.finish()
 
     def _read_contents(self, builder: FrameBuilder) -> None:
-        for row, seq, role in builder.contents():
-            with unless_erased():
-                add_content(row, role, self.read(seq, role))
+        if wanted := builder.wanted_contents():
+            builder.add_contents(self._connection.read_many(wanted))
 
     def _add_drafts(self, drafts: list[Draft], deduplicate: bool) -> None:
         for outcome in self._connection.add(drafts, [None] * len(drafts), False, deduplicate):
@@ -795,9 +794,8 @@ class AsyncClient(_Base):
         return frame.finish()
 
     async def _read_contents(self, builder: FrameBuilder) -> None:
-        for row, seq, role in builder.contents():
-            with unless_erased():
-                add_content(row, role, await self.read(seq, role))
+        if wanted := builder.wanted_contents():
+            builder.add_contents(await self._connection.read_many(wanted))
 
     async def _change_hold(self, record: Record) -> HoldChange:
         recorded = _single_result(await self._send([record], True, False))

@@ -10,7 +10,6 @@ from typing import Any
 
 from candor._candor import Recorded
 from candor._values import invalid
-from candor.errors import Rejected
 
 _COLUMNS = ["decision_id", "kind", "occurred", "recorded", "seq", "actor", "retracted"]
 _FRACTION = re.compile(r"-?(0|[1-9]\d*)\.\d*[1-9]")
@@ -36,7 +35,16 @@ class FrameBuilder:
             self.entries.append(entry)
             self._rows.append(_to_row(entry))
 
-    def contents(self) -> Iterator[tuple[dict[str, Any], int, str]]:
+    def wanted_contents(self) -> list[tuple[int, str]]:
+        return [(seq, role) for _, seq, role in self._contents()]
+
+    def add_contents(self, values: Sequence[str | bytes | None]) -> None:
+        """Takes the value of each wanted content, or `None` if it was erased."""
+        for (row, _, role), value in zip(self._contents(), values, strict=True):
+            if value is not None:
+                add_content(row, role, value)
+
+    def _contents(self) -> Iterator[tuple[dict[str, Any], int, str]]:
         """Yields the row, entry and role of each content to read."""
         for row, entry in zip(self._rows, self.entries, strict=True):
             stored = entry.entry["body"].get("content", {}) if self._roles else {}
@@ -66,16 +74,6 @@ def to_roles(roles: Sequence[str], path: str) -> list[str]:
     if isinstance(roles, str):
         raise invalid(path, f"expected a list of roles, such as [{roles!r}]")
     return list(roles)
-
-
-@contextlib.contextmanager
-def unless_erased() -> Iterator[None]:
-    """Ignores the error of reading a content that was erased."""
-    try:
-        yield
-    except Rejected as error:
-        if not error._is_erased:
-            raise
 
 
 def add_content(row: dict[str, Any], role: str, value: str | bytes) -> None:

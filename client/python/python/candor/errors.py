@@ -51,9 +51,6 @@ class Refused(CandorError):
 class Rejected(CandorError):
     """A node rejected the request, and did not record it. Earlier steps of the call stay."""
 
-    # Set by the native module, because an erased content has the same code as an absent one.
-    _is_erased: bool = False
-
 
 class Unavailable(CandorError, ConnectionError):
     """No node completed the request in time."""

@@ -1,6 +1,6 @@
 //! Finds the calls that name nobody, were made near a person's, and quote them.
 //!
-//! No index has these calls, and the ledger records each read. So the search has bounds.
+//! No index has these calls, so the search has bounds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -17,6 +17,8 @@ use super::candidate::CandidateReason;
 use super::copies::is_observed;
 use crate::client::Client;
 use crate::error::Error;
+use crate::record::batch_read::{Access, Wanted};
+use crate::record::packed::reader::ContentReader;
 use crate::request::record::Search;
 
 /// The kinds in which a gateway stores what a model or a tool was sent.
@@ -46,7 +48,7 @@ const READS_BASE: usize = 1_000;
 const READS_PER_CALL: usize = 8;
 
 const PAGE_LEN: u32 = 200;
-const CONCURRENT_CASES: usize = 32;
+const OWN_CALLS_AT_ONCE: usize = 200;
 
 #[derive(Default)]
 pub(super) struct Nearby {
@@ -99,15 +101,18 @@ pub(super) async fn search(
     }
 
     calls.sort_by(|left, right| (&left.subject, left.seq).cmp(&(&right.subject, right.seq)));
-    let cases: Vec<_> = calls
-        .chunk_by(|left, right| left.subject == right.subject)
+    let wanted: Vec<_> = calls
+        .iter()
+        .map(|call| Wanted::at(call.seq, call.role))
         .collect();
-    for chunk in cases.chunks(CONCURRENT_CASES) {
-        let mut comparisons = Vec::new();
-        for calls in chunk {
-            comparisons.push(compare(client, calls, &words));
-        }
-        for (call, reason) in try_join_all(comparisons).await?.into_iter().flatten() {
+    let mut done = 0;
+    while let Some(unread @ [_, ..]) = wanted.get(done..) {
+        let mut reader = client.content_reader();
+        let count = reader.prefetch_some(Access::Search, unread).await?;
+        let batch = calls.get(done..done + count).unwrap_or_default();
+        done += count;
+
+        for (call, reason) in compare(reader, batch, &words).await? {
             nearby
                 .found
                 .entry(call.subject.clone())
@@ -184,12 +189,9 @@ impl Unnamed {
 
 async fn read_words(client: &Client, calls: &[Entry]) -> Result<OwnWords, Error> {
     let mut words = OwnWords::default();
-    let cases: Vec<_> = calls
-        .chunk_by(|left, right| left.subject == right.subject)
-        .collect();
-    for case in cases {
+    for batch in calls.chunks(OWN_CALLS_AT_ONCE) {
         let mut wanted = Vec::new();
-        for call in case.iter().filter_map(Record::of) {
+        for call in batch.iter().filter_map(Record::of) {
             let roles = [
                 first_role(call, &REQUEST_ROLES),
                 first_role(call, &RESPONSE_ROLES),
@@ -203,6 +205,11 @@ async fn read_words(client: &Client, calls: &[Entry]) -> Result<OwnWords, Error>
         }
 
         let mut reader = client.content_reader();
+        let records: Vec<_> = wanted
+            .iter()
+            .map(|(seq, role)| Wanted::at(*seq, role))
+            .collect();
+        reader.prefetch(Access::Search, &records).await?;
         for (seq, role) in wanted {
             let whole = match reader
                 .read(seq, role)
@@ -226,13 +233,12 @@ async fn read_words(client: &Client, calls: &[Entry]) -> Result<OwnWords, Error>
     Ok(words)
 }
 
-/// Returns those of one case's calls that may be the person's.
+/// Returns those of the prefetched calls that may be the person's.
 async fn compare<'c>(
-    client: &Client,
+    mut reader: ContentReader,
     calls: &'c [Unnamed],
     words: &OwnWords,
 ) -> Result<Vec<(&'c Unnamed, CandidateReason)>, Error> {
-    let mut reader = client.content_reader();
     let mut found = Vec::new();
     for call in calls {
         let quotes = match reader

@@ -14,6 +14,7 @@ use zeroize::Zeroizing;
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::KEY_MEDIA_TYPE;
+use crate::record::batch_read::{Access, Wanted};
 use crate::request::privacy::{OpenError, TenantKey};
 use crate::request::record::KEY_ROLE;
 use crate::response::recorded::RecordContent;
@@ -26,8 +27,10 @@ pub struct ContentReader {
     contents: BTreeMap<(Seq, String), StoredContent>,
     /// The contents that were found to be erased, or to need an erased one.
     erased: BTreeMap<(Seq, String), Error>,
-    /// The responses that were fetched ahead of their use.
-    prefetched: BTreeMap<(Seq, String), Result<(Subject, RecordContent), Error>>,
+    /// The contents that were fetched ahead of their use, or `None` for an erased one.
+    prefetched: BTreeMap<(Seq, String), Option<(Subject, RecordContent)>>,
+    /// The entry of the first batch.
+    pub(crate) first_entry: Option<Seq>,
 }
 
 /// A decrypted content, which is rebuilt from its pieces on demand.
@@ -59,12 +62,13 @@ impl Client {
             contents: BTreeMap::new(),
             erased: BTreeMap::new(),
             prefetched: BTreeMap::new(),
+            first_entry: None,
         }
     }
 }
 
 impl ContentReader {
-    /// Reads a content and the bases that it needs. The ledger records each read.
+    /// Reads a content and the bases that it needs. Each that was not prefetched adds an entry.
     ///
     /// # Errors
     /// See [`Client::read_content`].
@@ -101,29 +105,48 @@ impl ContentReader {
         Ok(content.expect("invariant: the content was known, or is the last of the chain"))
     }
 
-    /// Fetches contents and keys at once, for the reads that follow. Each waits for its entry in
-    /// the ledger, and many entries share a commit.
-    pub(crate) async fn prefetch(&mut self, mut wanted: Vec<(Seq, String)>) {
-        wanted.retain(|item| match item {
-            (seq, role) if role == KEY_ROLE => !self.keys.contains_key(seq),
-            _ => !self.contents.contains_key(item),
-        });
-
-        let mut reads = Vec::new();
-        for (seq, role) in &wanted {
-            reads.push(self.client.read_stored(*seq, role));
+    /// Fetches contents with their keys and bases, for the reads that follow. That adds one entry
+    /// for up to 1,000 records.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn prefetch(
+        &mut self,
+        access: Access<'_>,
+        mut wanted: &[Wanted<'_>],
+    ) -> Result<(), Error> {
+        while !wanted.is_empty() {
+            let count = self.prefetch_some(access, wanted).await?;
+            (_, wanted) = wanted.split_at(count);
         }
-        let responses = futures::future::join_all(reads).await;
-        self.prefetched.extend(wanted.into_iter().zip(responses));
+        Ok(())
     }
 
-    async fn read_stored(
+    /// Prefetches as many of the first records as fit into one response, and returns their number.
+    pub(crate) async fn prefetch_some(
         &mut self,
+        access: Access<'_>,
+        wanted: &[Wanted<'_>],
+    ) -> Result<usize, Error> {
+        let mut batch = self.client.read_batch(access, wanted).await?;
+        self.first_entry = self.first_entry.or(batch.entry);
+        self.prefetched.append(&mut batch.contents);
+        Ok(batch.answered)
+    }
+
+    /// Frees what was decrypted, before the next case.
+    pub(crate) fn end_case(&mut self) {
+        self.keys.clear();
+        self.contents.clear();
+    }
+
+    pub(crate) async fn read_stored(
+        &self,
         seq: Seq,
         role: &str,
     ) -> Result<(Subject, RecordContent), Error> {
-        match self.prefetched.remove(&(seq, role.to_owned())) {
-            Some(response) => response,
+        match self.prefetched.get(&(seq, role.to_owned())) {
+            Some(stored) => stored.clone().ok_or_else(Error::erased),
             None => self.client.read_stored(seq, role).await,
         }
     }

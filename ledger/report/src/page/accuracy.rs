@@ -1,45 +1,38 @@
 //! The accuracy of a model, for a report's first page.
 
-use std::collections::BTreeSet;
-
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::Model;
 use candor_records::schema::field;
 use candor_records::view::{Record, value_text};
 
 use super::words::{ITEMS_MAX, NAME_CHARS_MAX, counted, join_first, number, truncate};
-use crate::cases::{Case, Selection};
+use crate::cases::Selection;
+use crate::figures::Decisions;
 
 /// Compares the model's results with the true ones, and adds its latest evaluations.
-pub(super) fn describe(selection: &Selection<'_>, cases: &[&Case<'_>]) -> String {
-    let mut lines = vec![describe_outcomes(cases)];
+pub(super) fn describe(selection: &Selection<'_>) -> String {
+    let mut lines = vec![describe_outcomes(&selection.figures.decisions)];
     lines.extend(describe_evaluations(selection));
     lines.join("\n")
 }
 
-fn describe_outcomes(cases: &[&Case<'_>]) -> String {
-    let pairs: Vec<_> = cases
-        .iter()
-        .filter_map(|case| case.prediction().zip(case.folded.truth()))
-        .collect();
-    if pairs.is_empty() {
+fn describe_outcomes(decisions: &Decisions) -> String {
+    if decisions.with_truth == 0 {
         return "Not measured: no outcome states the true result.".to_owned();
     }
 
     // Results such as "approved" say nothing about true results such as "repaid".
-    let known = counted(pairs.len(), "case");
-    let results: BTreeSet<_> = cases.iter().filter_map(|case| case.prediction()).collect();
-    if !pairs.iter().any(|(_, truth)| results.contains(truth)) {
+    let known = counted(decisions.with_truth, "case");
+    if !decisions.has_comparable_truth {
         return format!(
             "Not measured: the true result is known for {known}, but has none of the values that \
              the model gave."
         );
     }
 
-    let right = pairs.iter().filter(|(result, truth)| result == truth);
-    let right = right.count();
+    let right = decisions.right;
     // Rounding down keeps one error from reading as 100%.
-    let permille = right * 1_000 / pairs.len();
+    let permille = right.saturating_mul(1_000) / decisions.with_truth;
     format!(
         "{}.{}%: the model was right in {} of {known} with a known true result.",
         permille / 10,
@@ -61,9 +54,12 @@ fn describe_evaluations(selection: &Selection<'_>) -> Vec<String> {
     evaluations.sort_by_key(|(record, _)| record.entry.seq);
 
     let approvals = selection.approvals(selection.bundle.revision());
-    let cases = selection.cases.iter();
-    let deciders: BTreeSet<_> = cases.flat_map(|case| case.folded.deciders()).collect();
-    let deciders = Vec::from_iter(deciders);
+    let deciders: Vec<_> = selection
+        .figures
+        .deciders
+        .iter()
+        .map(String::as_str)
+        .collect();
     let independent = evaluations
         .iter()
         .rfind(|(record, _)| approvals.is_independent_evaluation(*record, &deciders));

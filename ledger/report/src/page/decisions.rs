@@ -1,55 +1,45 @@
 //! The section "What was decided" of a report's first page.
 
-use std::fmt::Display;
-
-use candor_records::mandate::ReviewState;
-use candor_records::review::Review;
-use candor_records::schema::{Field, Json, field};
-use candor_records::view::{Revision, value_text};
+use candor_ledger::time::Micros;
+use candor_records::view::Revision;
 
 use super::accuracy;
 use super::gaps::REASON_CHARS_MAX;
 use super::html::Html;
-use super::words::{
-    ITEMS_MAX, NAME_CHARS_MAX, count_by_frequency, counted, days, join_first, number, truncate,
-};
-use crate::cases::{Case, Selection};
+use super::words::{counted, days, number, truncate};
+use crate::cases::Selection;
+use crate::figures::{Decisions, Ranking};
 
 pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
-    let cases: Vec<_> = selection.unretracted_cases().collect();
-    let records: Vec<_> = cases.iter().filter_map(|case| case.main_record()).collect();
-    if records.is_empty() {
+    let decisions = &selection.figures.decisions;
+    let Some((first, last)) = decisions.dates else {
         return page.text("p", "No case counts in this report.");
-    }
-
-    let texts = |field: Field<Json>| {
-        let values = records.iter().filter_map(|record| record.get(field));
-        most_frequent(values.map(|value| truncate(&value_text(value), NAME_CHARS_MAX)))
     };
+
     let dates = days(
-        records
-            .iter()
-            .map(|record| selection.local(record.occurred())),
+        [first, last]
+            .into_iter()
+            .map(|time| Micros(time).min(Micros::MAX)),
     );
     let mut facts = vec![
-        ("Cases", format!("{}, dated {dates}", number(records.len()))),
-        ("Category", texts(field::CATEGORY.raw())),
-        ("Purpose", texts(field::PURPOSE.raw())),
+        (
+            "Cases",
+            format!("{}, dated {dates}", number(decisions.cases)),
+        ),
+        ("Category", most_frequent(&decisions.categories)),
+        ("Purpose", most_frequent(&decisions.purposes)),
+        ("The model's results", most_frequent(&decisions.predictions)),
     ];
-
     if selection.bundle.revision() < Revision::V3 {
-        facts.push(("The model's results", texts(field::PREDICTION.raw())));
-        facts.push(("Human review", describe_reviews(&cases)));
+        facts.push(("Human review", describe_reviews(decisions)));
     } else {
-        let predictions = cases.iter().filter_map(|case| case.prediction());
-        facts.push(("The model's results", most_frequent(predictions)));
         facts.push((
             "Human review",
-            describe_reviews(&cases) + &describe_awaiting(&cases),
+            describe_reviews(decisions) + &describe_awaiting(decisions),
         ));
-        facts.push(("How it ended", describe_endings(&cases)));
+        facts.push(("How it ended", describe_endings(selection)));
         if selection.bundle.scope.is_period() {
-            facts.push(("Accuracy", accuracy::describe(selection, &cases)));
+            facts.push(("Accuracy", accuracy::describe(selection)));
         }
     }
 
@@ -58,37 +48,33 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
 }
 
 /// Lists the most frequent values with their counts.
-fn most_frequent(values: impl Iterator<Item = impl Ord + Display>) -> String {
-    let counts: Vec<_> = count_by_frequency(values)
+fn most_frequent(ranking: &Ranking) -> String {
+    if ranking.has_overflowed {
+        return "too many different ones to list".to_owned();
+    }
+
+    let top: Vec<_> = ranking
+        .top
         .iter()
-        .map(|(value, count)| {
-            let value = truncate(&value.to_string(), NAME_CHARS_MAX);
-            format!("{value} ({})", number(*count))
-        })
+        .map(|(value, count)| format!("{value} ({})", number(*count)))
         .collect();
-    join_first(&counts, ITEMS_MAX)
+    match ranking.distinct.saturating_sub(top.len()) {
+        0 => top.join(", "),
+        more => format!("{} and {more} more", top.join(", ")),
+    }
 }
 
-fn describe_reviews(cases: &[&Case<'_>]) -> String {
-    let mut reviewed: Vec<_> = cases.iter().map(|case| case.shown_reviews()).collect();
-    reviewed.retain(|reviews| !reviews.is_empty());
-    if reviewed.is_empty() {
+fn describe_reviews(decisions: &Decisions) -> String {
+    if decisions.reviewed == 0 {
         return "None is recorded.".to_owned();
     }
 
-    let overridden = reviewed
-        .iter()
-        .filter(|reviews| reviews.iter().any(Review::is_override));
     let text = format!(
         "Recorded for {}. In {}, the reviewer changed or stopped the result.",
-        counted(reviewed.len(), "case"),
-        number(overridden.count())
+        counted(decisions.reviewed, "case"),
+        number(decisions.overridden)
     );
-
-    let stated = reviewed
-        .iter()
-        .filter(|reviews| reviews.iter().all(Review::is_stated));
-    match stated.count() {
+    match decisions.reviewed_as_stated {
         0 => text,
         stated => format!(
             "{text} In {}, only the decision's own record states the review.",
@@ -97,11 +83,8 @@ fn describe_reviews(cases: &[&Case<'_>]) -> String {
     }
 }
 
-fn describe_awaiting(cases: &[&Case<'_>]) -> String {
-    let awaiting = cases
-        .iter()
-        .filter(|case| case.review_state == Some(ReviewState::Awaiting));
-    match awaiting.count() {
+fn describe_awaiting(decisions: &Decisions) -> String {
+    match decisions.awaiting_review {
         0 => String::new(),
         awaiting => format!(
             " A required review is missing in {}.",
@@ -111,27 +94,27 @@ fn describe_awaiting(cases: &[&Case<'_>]) -> String {
 }
 
 /// Returns one case's ending, or the results of several if reviewers changed any.
-fn describe_endings(cases: &[&Case<'_>]) -> String {
-    if let [case] = cases {
+fn describe_endings(selection: &Selection<'_>) -> String {
+    if selection.figures.cases == 1
+        && let Some(case) = selection.unretracted_cases().next()
+    {
         return truncate(
             &case.folded.ending().unwrap_or_default(),
             2 * REASON_CHARS_MAX,
         );
     }
 
-    let folded = || cases.iter().map(|case| &case.folded);
-    if folded().all(|case| case.result() == case.prediction()) {
+    let decisions = &selection.figures.decisions;
+    if decisions.changed == 0 {
         return String::new();
     }
 
-    let mut parts = vec![most_frequent(
-        cases.iter().filter_map(|case| case.folded.result()),
-    )];
-    let set_aside = folded()
-        .filter(|case| case.prediction().is_some() && case.result().is_none())
-        .count();
-    if set_aside > 0 {
-        parts.push(format!("set aside by a reviewer ({})", number(set_aside)));
+    let mut parts = vec![most_frequent(&decisions.results)];
+    if decisions.set_aside > 0 {
+        parts.push(format!(
+            "set aside by a reviewer ({})",
+            number(decisions.set_aside)
+        ));
     }
     parts.retain(|part| !part.is_empty());
     parts.join("; ")

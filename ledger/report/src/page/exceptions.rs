@@ -137,6 +137,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
     });
     let columns = ["Case", "What went wrong", "What was done"];
     write_table(page, "Violations", "", &columns, rows);
+    note_further_cases(page, selection.figures.violations.all, violations.len());
     totals::write_table(page, selection);
 
     let rows = tests.iter().map(|remark| {
@@ -149,6 +150,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
     let columns = ["Case", "Retraction", "Violations in the retracted records"];
     let rows = retracted.iter().map(|case| retraction_row(case));
     write_table(page, "Retracted records", "", &columns, rows);
+    note_further_cases(page, selection.figures.retractions.cases, retracted.len());
     page.line("</section>");
 }
 
@@ -170,6 +172,18 @@ fn write_table(
         let total = number(total);
         let remark =
             format!("These are the first {ROWS_MAX} of {total}. The annex lists all cases.");
+        page.text("p class=\"quiet\"", &remark);
+    }
+}
+
+/// Says that the page has only some of the cases, if it does.
+pub(super) fn note_further_cases(page: &mut Html, total: usize, shown: usize) {
+    if shown < total {
+        let remark = format!(
+            "These are {} of {}. The case file has all of them.",
+            number(shown),
+            number(total)
+        );
         page.text("p class=\"quiet\"", &remark);
     }
 }

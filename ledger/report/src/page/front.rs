@@ -5,7 +5,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::Entry;
-use candor_records::findings::Action;
 use candor_records::mandate::{Document, Mandate, Question, document_title};
 use candor_records::schema::{ModelEvent, RecordKind, field};
 use candor_records::view::{Record, Revision};
@@ -16,8 +15,7 @@ use super::gaps::{self, REASON_CHARS_MAX};
 use super::html::{Html, NOT_VERIFIED, Text, cell};
 use super::totals;
 use super::words::{
-    ITEMS_MAX, NAME_CHARS_MAX, breach, count_by_frequency, counted, day, join_first, number,
-    readable, truncate,
+    ITEMS_MAX, NAME_CHARS_MAX, breach, counted, day, join_first, number, readable, truncate,
 };
 use super::{headline, measures};
 use crate::bundle::{Completeness, Topic};
@@ -36,7 +34,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
     );
     page.text("p class=\"quiet\"", &introduction);
 
-    headline::write(page, selection, violations, !gaps.is_empty());
+    headline::write(page, selection, !gaps.is_empty());
     section(page, "The system", |page| write_models(page, selection));
     section(page, "What was decided", |page| {
         decisions::write(page, selection);
@@ -102,29 +100,13 @@ fn section(page: &mut Html, title: &str, add: impl FnOnce(&mut Html)) {
 }
 
 fn write_models(page: &mut Html, selection: &Selection<'_>) {
-    // A model is shown under the name that has its lifecycle.
-    let has_lifecycle =
-        |name: &&ModelName| selection.lifecycles.keys().any(|model| name.covers(model));
-    let shown_name = |record: Record<'_>| {
-        let spellings = ModelName::spellings(record, selection.bundle.revision());
-        spellings
-            .iter()
-            .find(has_lifecycle)
-            .or(spellings.first())
-            .cloned()
-    };
-    let case_models = |case: &Case<'_>| {
-        case.unretracted_records()
-            .filter(|record| case.revision < Revision::V4 || !record.is_unanswered())
-            .filter_map(shown_name)
-            .collect::<BTreeSet<_>>()
-    };
-    let models = count_by_frequency(selection.unretracted_cases().flat_map(case_models));
+    let models = &selection.figures.cases_by_model;
     if models.is_empty() {
         return page.text("p", "No record names a model.");
     }
 
     let rows = models.iter().take(ITEMS_MAX).map(|(model, cases)| {
+        let model = ModelName::from_key(model);
         let events: Vec<_> = selection
             .lifecycles
             .iter()
@@ -288,9 +270,9 @@ fn write_violations(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
 
     let by_question = Question::ALL
         .into_iter()
-        .filter_map(|question| question_row(violations, question));
+        .filter_map(|question| question_row(selection, violations, question));
     let columns = |first| [first, "What went wrong", "What was done"];
-    match violations.len() {
+    match selection.figures.violations.all {
         0 if selection.expired_rating().is_some() => {
             page.text("p", "No violation is recorded in the cases that remain.");
         }
@@ -299,15 +281,9 @@ fn write_violations(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
         _ => page.table("What went wrong", &columns("Cases"), by_question),
     }
 
-    let retracted = selection
-        .cases
-        .iter()
-        .filter(|case| !case.retracted.is_empty());
-    if let records @ 1.. = retracted.clone().map(|case| case.retracted.len()).sum() {
-        let violating = retracted
-            .clone()
-            .filter(|case| !case.retracted_violations.is_empty());
-        let added = if selection.retracts_only_imports() {
+    let retracted = &selection.figures.retractions;
+    if retracted.records > 0 {
+        let added = if retracted.not_imported == 0 {
             "imported"
         } else {
             "recorded"
@@ -315,43 +291,42 @@ fn write_violations(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
         let text = format!(
             "The operator retracted {} of {} as wrongly {added}, and no figure above counts them. \
              Cases in which they showed a violation: {}.",
-            counted(records, "record"),
-            counted(retracted.count(), "case"),
-            number(violating.count())
+            counted(retracted.records, "record"),
+            counted(retracted.cases, "case"),
+            number(retracted.with_violation)
         );
         page.text("p class=\"notice\"", &text);
     }
 }
 
 /// Sums up the cases that answer one question with "no".
-fn question_row(violations: &[Violation<'_>], question: Question) -> Option<Vec<String>> {
-    let matching = violations.iter().filter_map(|violation| {
+fn question_row(
+    selection: &Selection<'_>,
+    violations: &[Violation<'_>],
+    question: Question,
+) -> Option<Vec<String>> {
+    let counts = selection.figures.question(question)?.violations;
+    let (example, finding) = violations.iter().find_map(|violation| {
         let finding = violation
             .findings
             .iter()
             .find(|finding| finding.question == question)?;
         Some((violation, *finding))
-    });
-    let matching: Vec<_> = matching.collect();
-    let (example, finding) = matching.first()?;
+    })?;
     let id = truncate(example.case.id, NAME_CHARS_MAX);
     let reason = truncate(&readable(&finding.reason), REASON_CHARS_MAX);
 
     let states = [
-        ("Resolved", Some(Action::Resolve)),
-        ("Accepted as a risk", Some(Action::Accept)),
-        ("Still open", None),
+        ("Resolved", counts.resolved),
+        ("Accepted as a risk", counts.accepted),
+        ("Still open", counts.open),
     ];
-    let states = states.into_iter().filter_map(|(label, action)| {
-        let count = matching
-            .iter()
-            .filter(|(violation, _)| violation.response.closed_by == action)
-            .count();
-        (count > 0).then(|| format!("{label}: {}.", number(count)))
-    });
-
+    let states = states
+        .into_iter()
+        .filter(|(_, count)| *count > 0)
+        .map(|(label, count)| format!("{label}: {}.", number(count)));
     Some(vec![
-        number(matching.len()),
+        number(counts.all),
         cell(&format!(
             "{}. For example, in case {id}: {reason}.",
             breach(question)
@@ -468,13 +443,18 @@ pub(super) fn write_how_to_check(page: &mut Html, selection: &Selection<'_>) {
     } else {
         ""
     };
+    let instruction = if bundle.has_case_file() {
+        "Keep its case file beside it, with the same name and the ending <code>.cases</code>, and run:"
+    } else {
+        "Open <code>candor-verify.html</code> in a browser and drop both files on it, or run:"
+    };
     section(page, "How to check this file", |page| {
         page.line(format_args!(
             "<ol>
 <li>Use the HTML file as you received it. A printout or a PDF cannot be checked.</li>
 <li>From a source that you trust, get the log's public keys (its trust policy) and a verifier of \
 Candor, the software that keeps the log.{source}</li>
-<li>Open <code>candor-verify.html</code> in a browser and drop both files on it, or run:
+<li>{instruction}
 <p class=\"command\"><code>{}</code></p></li>
 </ol>
 <p>The answer &quot;proved&quot; means that {meaning}. Parts marked &quot;Not verified&quot; \

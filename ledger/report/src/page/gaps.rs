@@ -4,7 +4,7 @@ use candor_records::mandate::{Question, Rating};
 use candor_records::timeline::seconds;
 use candor_records::view::Revision;
 
-use super::words::{claim, count_by_frequency, counted, readable, reason, truncate};
+use super::words::{claim, counted, readable, reason, truncate};
 use crate::bundle::{Completeness, Topic};
 use crate::cases::{Case, Selection};
 
@@ -59,18 +59,19 @@ pub(super) fn in_cases(selection: &Selection<'_>) -> Vec<String> {
         .into_iter()
         .filter(|question| question.is_binding())
     {
-        let reasons = selection
-            .unretracted_cases()
-            .filter_map(|case| open_reason(case, question));
-        let reasons = count_by_frequency(reasons);
-        let cases: usize = reasons.iter().map(|(_, count)| count).sum();
-        let Some((usual, _)) = reasons.first() else {
+        let Some(figures) = selection.figures.question(question) else {
+            continue;
+        };
+        let reasons = &figures.open_reasons;
+        let Some((usual, _)) = reasons.top.first() else {
             continue;
         };
 
-        let cases = counted(cases, "case");
+        let cases = counted(reasons.total, "case");
         let claim = claim(question);
-        let lead = if reasons.len() > 1 {
+        let lead = if reasons.has_overflowed {
+            "For example"
+        } else if reasons.distinct > 1 {
             "Most often"
         } else {
             "Reason"
@@ -95,10 +96,7 @@ pub(super) fn in_cases(selection: &Selection<'_>) -> Vec<String> {
         ));
     }
 
-    let unjudged = selection
-        .unretracted_cases()
-        .filter(|case| case.governed().is_none() && !case.is_unanswered());
-    if let unjudged @ 1.. = unjudged.count() {
+    if let unjudged @ 1.. = selection.figures.unjudged {
         let cases = counted(unjudged, "case");
         gaps.push(format!(
             "{cases} had no decision or model call that could be checked."

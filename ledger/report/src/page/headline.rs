@@ -1,9 +1,9 @@
 //! The coloured paragraph with which a report on a period or a case opens.
 
-use candor_records::mandate::Rating;
+use candor_records::mandate::{Question, Rating};
 use candor_records::view::Revision;
 
-use super::exceptions::{Violation, is_failed_test};
+use super::exceptions::is_failed_test;
 use super::html::Html;
 use super::words::{counted, number};
 use super::{measures, totals};
@@ -11,24 +11,16 @@ use crate::bundle::Topic;
 use crate::cases::Selection;
 
 /// The colour follows the mandates, the findings and the counts of the report's scope.
-pub(super) fn write(
-    page: &mut Html,
-    selection: &Selection<'_>,
-    violations: &[Violation<'_>],
-    has_gaps: bool,
-) {
+pub(super) fn write(page: &mut Html, selection: &Selection<'_>, has_gaps: bool) {
     let is_current = selection.bundle.revision() >= Revision::V4;
     let has_failed = |topic| measures::on(selection, topic).iter().any(is_failed_test);
+    let has_violations = selection.figures.violations.all > 0;
     let is_unfair = has_failed(Topic::Fairness);
     let has_drifted = has_failed(Topic::Drift);
     let has_expired_violation = selection.expired_rating() == Some(Rating::No);
 
-    let mut text = vec![describe_cases(selection, violations)];
-    let retracted = selection
-        .cases
-        .iter()
-        .filter(|case| !case.retracted_violations.is_empty());
-    if let retracted @ 1.. = retracted.count() {
+    let mut text = vec![describe_cases(selection)];
+    if let retracted @ 1.. = selection.figures.retractions.with_violation {
         let retracted = counted(retracted, "case");
         text.push(format!(
             "Records that showed a violation were retracted in {retracted}."
@@ -48,7 +40,7 @@ pub(super) fn write(
     }
 
     // What gives the headline its colour comes first.
-    if is_current && violations.is_empty() {
+    if is_current && !has_violations {
         text.rotate_left(1);
     }
 
@@ -65,7 +57,7 @@ pub(super) fn write(
         text.push("Not everything is evidenced: see below.".to_owned());
     }
 
-    let class = if !violations.is_empty() || is_unfair || has_expired_violation {
+    let class = if has_violations || is_unfair || has_expired_violation {
         "no"
     } else if lacks_evidence || has_drifted || selection.retractions().is_some() {
         "not_evidenced"
@@ -75,25 +67,28 @@ pub(super) fn write(
     page.text(&format!("p class=\"headline {class}\""), &text.join(" "));
 }
 
-fn describe_cases(selection: &Selection<'_>, violations: &[Violation<'_>]) -> String {
+fn describe_cases(selection: &Selection<'_>) -> String {
     const TERMS: &str = "the terms on which the model was approved";
 
-    let unanswered = selection
-        .unretracted_cases()
-        .filter(|case| case.is_unanswered() && case.governed().is_none())
-        .count();
-    let total = selection.unretracted_cases().count() - unanswered;
+    let violations = selection.figures.violations;
+    let unanswered = selection.figures.unanswered;
+    let total = selection.figures.cases.saturating_sub(unanswered);
     let cases = counted(total, "case");
     let kept = selection.count(Rating::Yes);
 
-    let sentence = if !violations.is_empty() {
-        let open = violations
-            .iter()
-            .filter(|violation| violation.response.closed_by.is_none());
+    let sentence = if violations.all > 0 {
+        let approval = selection.figures.question(Question::Approved);
+        let lack_approval =
+            approval.is_some_and(|question| question.violations.all == violations.all);
+        let breach = if lack_approval && selection.bundle.revision() >= Revision::V4 {
+            "used a model without a valid approval".to_owned()
+        } else {
+            format!("broke {TERMS}")
+        };
         format!(
-            "{} of {cases} broke {TERMS}. Still open: {}.",
-            number(violations.len()),
-            number(open.count())
+            "{} of {cases} {breach}. Still open: {}.",
+            number(violations.all),
+            number(violations.open)
         )
     } else if selection.bundle.revision() < Revision::V4 || kept == 0 {
         format!("No violation is recorded in {cases}.")

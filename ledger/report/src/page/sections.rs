@@ -6,13 +6,15 @@ use std::fmt;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_records::mandate::{Answer, Question, Rating, ReviewState};
 use candor_records::schema::{Json, field};
-use candor_records::timeline::{Capture, capture, capture_under, seconds};
+use candor_records::timeline::{Capture, capture, seconds};
 use candor_records::view::{Revision, value_text};
 
+use super::exceptions::note_further_cases;
 use super::html::{Badge, Html, NOT_VERIFIED, Text, cell};
 use crate::bundle::{Bundle, Completeness, Gap, Table};
 use crate::cases::{Case, Selection};
 use crate::caveats;
+use crate::figures::Counts;
 use crate::scope::Scope;
 
 const VIOLATIONS_MAX: usize = 200;
@@ -28,13 +30,7 @@ fn is_layout_1(selection: &Selection<'_>) -> bool {
 
 /// Returns the number of records in the cases that were captured in this way.
 fn count_captured(selection: &Selection<'_>, kind: Capture) -> usize {
-    let revision = selection.bundle.revision();
-    selection
-        .cases
-        .iter()
-        .flat_map(Case::unretracted_records)
-        .filter(|record| capture_under(revision, record.entry) == kind)
-        .count()
+    selection.figures.captured.get(&kind.to_string())
 }
 
 /// Formats a count as in "1 case" or "1200 cases", without a thousands separator.
@@ -154,7 +150,7 @@ pub(super) fn write_summary(page: &mut Html, selection: &Selection<'_>) {
     } else {
         "p class=\"answer\"".to_owned()
     };
-    let case_count = count(selection.unretracted_cases().count(), "case");
+    let case_count = count(selection.figures.cases, "case");
     page.text(&tag, &format!("{case_count}. Governed? {governed}."));
     if let Some(retracted) = selection.retractions() {
         page.text(
@@ -168,23 +164,20 @@ pub(super) fn write_summary(page: &mut Html, selection: &Selection<'_>) {
         ratings.push(Rating::NotRequired);
     }
     ratings.retain(|rating| !(rating.is_as_stated() && is_layout_1(selection)));
-    let row = |question: &str, answers: Vec<Rating>| {
-        let count = |rating| answers.iter().filter(|answer| *answer == rating).count();
-        let counts = ratings.iter().map(|rating| count(rating).to_string());
+    let row = |question: &str, answers: &Counts| {
+        let counts = ratings
+            .iter()
+            .map(|rating| answers.get(rating.name()).to_string());
         [question.to_owned()].into_iter().chain(counts).collect()
     };
-
-    let judged = || cases.iter().filter(|case| case.governed().is_some());
-    let questions = Question::ALL.map(|question| {
-        let answers = judged().map(|case| {
-            let judgement = case.judgement.as_ref();
-            judgement.map_or(Rating::NotEvidenced, |judgement| {
-                judgement.rating_of(question)
-            })
-        });
-        row(&question.to_string(), answers.collect())
+    let figures = &selection.figures;
+    let questions = Question::ALL.into_iter().filter_map(|question| {
+        Some(row(
+            &question.to_string(),
+            &figures.question(question)?.answers,
+        ))
     });
-    let all = row("Governed?", judged().filter_map(Case::governed).collect());
+    let all = row("Governed?", &figures.governed);
 
     let mut columns = vec!["Cases with a decision or model call".to_owned()];
     columns.extend(ratings.iter().map(ToString::to_string));
@@ -310,6 +303,7 @@ pub(super) fn write_case_list(page: &mut Html, selection: &Selection<'_>) {
     let label = format!("Show {}", count(selection.cases.len(), "case"));
     let label = (!is_layout_1(selection)).then_some(&*label);
     page.folded(label, |page| page.table("List of cases", &columns, rows));
+    note_further_cases(page, selection.figures.all_cases, selection.cases.len());
     page.line("</section>");
 }
 

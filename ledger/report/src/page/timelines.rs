@@ -62,7 +62,9 @@ pub(super) fn write_cases(page: &mut Html, selection: &Selection<'_>) {
 /// Like [`write_cases`], with each timeline folded away.
 pub(super) fn write_folded_cases(page: &mut Html, selection: &Selection<'_>) {
     page.line("<section class=\"timelines\">\n<h2>Cases in detail</h2>");
-    let more = if selection.cases.len() > selection.detailed_max() {
+    let more = if selection.bundle.has_case_file() {
+        " It has those of a few cases, beginning with any violations.".to_owned()
+    } else if selection.cases.len() > selection.detailed_max() {
         format!(
             " It has those of {DETAILED_MAX} cases, beginning with any violations. The list at the \
              end has the others too, and the file has their entries."

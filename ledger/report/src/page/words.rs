@@ -1,8 +1,5 @@
 //! Numbers, dates and answers for a reader who does not know Candor.
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
-
 use candor_ledger::time::Micros;
 use candor_records::mandate::{Finding, Question};
 
@@ -81,18 +78,6 @@ pub(super) fn join_first(items: &[String], items_max: usize) -> String {
         Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
         _ => items.join(", "),
     }
-}
-
-/// Counts equal items. The most frequent is first.
-pub(super) fn count_by_frequency<T: Ord>(items: impl Iterator<Item = T>) -> Vec<(T, usize)> {
-    let mut counts = BTreeMap::new();
-    for item in items {
-        *counts.entry(item).or_insert(0) += 1;
-    }
-
-    let mut counts = Vec::from_iter(counts);
-    counts.sort_by_key(|(_, count)| Reverse(*count));
-    counts
 }
 
 /// Returns a finding's reason, with quotation marks in place of code marks.

@@ -212,7 +212,7 @@ pub fn of_report(verified: &Verification, stated: &StatedQuestion) -> Summary {
         summary.limit("records that are unlabelled, rejected or nearly match");
     }
 
-    if verified.cases.len() == 1 {
+    if verified.case_count == 1 {
         // The answer starts with it.
         summary.endings.clone_from(&verified.endings);
     } else {
@@ -254,7 +254,7 @@ fn report_answer(verified: &Verification) -> String {
     if verified.ends_early {
         lead.push_str(", but its period had not ended");
     }
-    if verified.cases.len() == 1
+    if verified.case_count == 1
         && let Some(ending) = verified.endings.first()
     {
         lead = format!(
@@ -263,8 +263,8 @@ fn report_answer(verified: &Verification) -> String {
         );
     }
 
-    let cases = page::count(verified.cases.len(), "case");
-    let count = match (verified.unproved_list, verified.cases.len()) {
+    let cases = page::count(verified.case_count, "case");
+    let count = match (verified.unproved_list, verified.case_count) {
         (Some(_), _) => format!("It lists {cases}"),
         (None, 1) => format!("There is exactly {cases}"),
         (None, _) => format!("There are exactly {cases}"),
@@ -320,7 +320,7 @@ fn add_endings(summary: &mut Summary, endings: Vec<Ending>) {
         [] => None,
         [only] => Some(only.describe()),
         [first, ..] => Some(format!(
-            "{} were overturned; {}",
+            "{} were overturned or retracted; {}",
             notable.len(),
             first.describe()
         )),

@@ -21,6 +21,7 @@ use candor_test_support::indexed::{self, Indexed};
 use candor_test_support::sample::{Sample, TENANT};
 use serde_json::{Value, json};
 
+use crate::case_file::CaseTally;
 use crate::cases::Selection;
 use crate::entries::Entries;
 use crate::judge::judge_cases;
@@ -63,7 +64,7 @@ impl Ledger {
         ledger
     }
 
-    fn add(&mut self, actor: &str, subject: &str, kind: &str, fields: &Value) -> Seq {
+    pub(super) fn add(&mut self, actor: &str, subject: &str, kind: &str, fields: &Value) -> Seq {
         let body = RecordAdd {
             request: sha3_256(b"request"),
             kind: kind.to_owned(),
@@ -84,7 +85,7 @@ impl Ledger {
     }
 
     /// Adds a decision of `scorer/1` on a loan, with these changes. `kind` is no field.
-    fn decide(&mut self, id: &str, changes: &Value) -> Seq {
+    pub(super) fn decide(&mut self, id: &str, changes: &Value) -> Seq {
         let mut fields = json!({
             "kind": "decision", "model": "scorer", "model_version": "1", "category": "loan",
             "prediction": "approved",
@@ -218,6 +219,10 @@ impl Ledger {
     }
 
     pub(super) fn verify(&self, bundle: &Bundle) -> Verification {
+        self.verify_with(bundle, None)
+    }
+
+    pub(super) fn verify_with(&self, bundle: &Bundle, cases: Option<&CaseTally>) -> Verification {
         let mut bundle = bundle.clone();
         let mut outside = OutsideProofs::default();
         let size = self.indexed.sample.sealed().0;
@@ -227,7 +232,15 @@ impl Ledger {
         let page = bundle.render().unwrap_or_default();
         let policy = self.indexed.policy();
         let options = AuditOptions::default();
-        verify(&page, &bundle, &policy, &Expected::default(), &options).unwrap()
+        crate::verify_with_cases(
+            &page,
+            &bundle,
+            cases,
+            &policy,
+            &Expected::default(),
+            &options,
+        )
+        .unwrap()
     }
 
     fn codes(&self, bundle: &Bundle) -> Vec<&'static str> {
@@ -256,7 +269,7 @@ fn model_names(entry: &Entry) -> Option<Vec<Name>> {
     Some(spellings.into_iter().map(name).collect())
 }
 
-fn loans() -> Scope {
+pub(super) fn loans() -> Scope {
     Scope {
         model: Some("scorer".to_owned()),
         version: Some("1".to_owned()),

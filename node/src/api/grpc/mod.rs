@@ -15,6 +15,7 @@ mod as_of;
 mod audit;
 mod authorize;
 mod backup;
+mod batch_read;
 mod cache;
 pub mod call;
 mod cluster;
@@ -24,6 +25,7 @@ mod expiry;
 mod expiry_status;
 mod freshness;
 mod health;
+mod index_scan;
 mod keys;
 mod lag;
 mod lost;
@@ -266,6 +268,9 @@ impl<E: Env> Api<E> {
             }
             if result.is_none() {
                 result = Box::pin(self.forwarded_erasure(method, &call, message.clone())).await;
+            }
+            if result.is_none() {
+                result = Box::pin(self.forwarded_read(method, &call, message.clone())).await;
             }
             if result.is_none() {
                 result = Box::pin(self.forwarded_tenant(method, &call, message.clone())).await;

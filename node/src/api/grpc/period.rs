@@ -6,6 +6,7 @@
 
 use std::cmp::Ordering;
 
+use candor_ledger::batch_read;
 use candor_ledger::entry::{Body, Entry, Subject, tenant};
 use candor_ledger::expiry;
 use candor_ledger::index::Event;
@@ -20,8 +21,9 @@ use crate::error::{ApiError, ErrorCode};
 
 /// The methods that enforce a period, or return nothing of a tenant's entries. Any other is denied,
 /// so that a new method is closed by default.
-const METHODS: [&str; 14] = [
+const METHODS: [&str; 16] = [
     "batch_find",
+    "batch_read",
     "find",
     "get_caller",
     "get_checkpoint",
@@ -35,6 +37,7 @@ const METHODS: [&str; 14] = [
     "list_lifecycle",
     "list_range",
     "read_content",
+    "search",
 ];
 
 const MODEL_KIND: &str = "model";
@@ -81,7 +84,8 @@ pub(super) fn require_enforced(principal: &Principal, call: &str) -> Result<(), 
 /// Returns whether the period lets a principal read an entry of its tenant. That includes the
 /// entries of its own reads, whose receipts it needs.
 pub(super) fn allows(principal: &Principal, entry: &Entry) -> bool {
-    let is_own_read = matches!(entry.body, Body::RecordRead(_)) && entry.actor == principal.actor;
+    let is_own_read = entry.actor == principal.actor
+        && (matches!(entry.body, Body::RecordRead(_)) || !batch_read::positions(entry).is_empty());
     principal.period.as_ref().is_none_or(|period| {
         period.contains(&entry.time)
             || is_own_read

@@ -9,12 +9,14 @@ use candor_ledger::entry::{self, Body};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::roles::Roles;
 use candor_ledger::rules::{AddRecord, Operation, ReadContent, StateView as _, privileged};
+use candor_ledger::time::Micros;
 use candor_proto::audit_v1::Acknowledgement;
 use candor_proto::error_metadata;
 use candor_proto::record_v1::record_service_server::RecordService;
 use candor_proto::record_v1::{
     AddResult, BatchAddRequest, BatchAddResponse, Content, EraseRequest, EraseResponse,
     FindRequest, FindResponse, FindResult, ReadContentRequest, ReadContentResponse, RecordItem,
+    SearchRequest,
 };
 
 use super::cache::{ProofOptions, check_batch_size, is_proved, item_error, require_local_leader};
@@ -160,7 +162,28 @@ impl<E: Env> Api<E> {
         call: &Call,
         request: FindRequest,
     ) -> Result<FindResponse, ApiError> {
-        let search = SearchQuery::parse(&request)?;
+        self.search(
+            call,
+            SearchRequest {
+                find: Some(request),
+                from: None,
+                to: None,
+            },
+        )
+        .await
+    }
+
+    pub(super) async fn search(
+        &self,
+        call: &Call,
+        SearchRequest { find, from, to }: SearchRequest,
+    ) -> Result<FindResponse, ApiError> {
+        let request = find.unwrap_or_default();
+        let mut search = SearchQuery::parse(&request)?;
+        if from.is_some() || to.is_some() {
+            search.period = Some(Micros(from.unwrap_or(0))..=to.map_or(Micros::MAX, Micros));
+        }
+
         let known = TreeSize(request.known_size);
         let (base, after) = match request.page_token.as_str() {
             "" => (self.fresh_search_base(call, &search, known).await?, None),

@@ -2,6 +2,7 @@
 //! tenants may read them, because their evidence includes them.
 
 use bytes::Bytes;
+use candor_ledger::batch_read;
 use candor_ledger::entry::{Body, Entry, reserved};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::Operation;
@@ -55,6 +56,9 @@ impl<E: Env> Api<E> {
         let kind = &add.kind;
         let principal = &call.principal;
         let message = match (reserved::is_kind(kind), principal.may(Right::Anchor)) {
+            _ if batch_read::is_operation(operation) => {
+                "only the nodes record who has read contents".to_owned()
+            }
             (true, false) => format!("records of kind `{kind}` require the right `anchor`"),
             (false, true) => "the right `anchor` only adds records of reserved kinds".to_owned(),
             _ => return Ok(()),

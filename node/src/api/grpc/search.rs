@@ -1,9 +1,12 @@
 //! Searches in the index of names: the pages of `Find`, and `candor.record.v1.SearchService`.
 
+use std::ops::RangeInclusive;
+
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::rules::{Index, Key, Prefix, model_name, names};
+use candor_ledger::rules::{Index, model_name};
+use candor_ledger::search_names;
 use candor_ledger::time::Micros;
 use candor_proto::error_metadata;
 use candor_proto::record_v1::search_service_server::SearchService;
@@ -12,6 +15,7 @@ use candor_proto::record_v1::{BatchFindRequest, BatchFindResponse, FindRequest, 
 use super::Api;
 use super::call::Call;
 use super::convert::parse_entry;
+use super::index_scan::{IndexScan, Step};
 use super::pages::{page_size, page_token};
 use super::period;
 use super::proofs::ProofBase;
@@ -29,15 +33,12 @@ const SEARCHES_MAX: usize = 1_024;
 const PAGE_BYTES_MAX: usize = 2 << 20;
 /// Maximum number of entries scanned for one response. With several filters, not all match.
 const SCAN_MAX: usize = 10_000;
-/// Number of entries read from the index while the state is locked.
-const INDEX_BATCH: usize = 256;
-/// Size of the first index read. Most names have few entries.
-const INDEX_BATCH_FIRST: usize = 16;
-
 /// A valid search.
 pub(super) struct SearchQuery {
     filters: Vec<(Index, String)>,
     page_size: usize,
+    /// The times at which entries must have occurred.
+    pub(super) period: Option<RangeInclusive<Micros>>,
 }
 
 /// The work that one response has cost so far.
@@ -53,8 +54,17 @@ impl SearchQuery {
     pub(super) fn parse(request: &FindRequest) -> Result<Self, ApiError> {
         Ok(Self {
             filters: parse_filters(request)?,
+            period: None,
             page_size: page_size(request.page_size, PAGE_DEFAULT, PAGE_MAX)?,
         })
+    }
+
+    /// The index has times only to the hour.
+    fn is_in_period(&self, line: &[u8]) -> Result<bool, ApiError> {
+        let Some(period) = &self.period else {
+            return Ok(true);
+        };
+        Ok(search_names::occurred(&parse_entry(line)?).is_none_or(|time| period.contains(&time)))
     }
 
     /// Returns the subject that every match has, if there is one. Only records have a kind, and a
@@ -120,8 +130,12 @@ impl<E: Env> Api<E> {
         self.cluster.require_up_to_date().await?;
         let mut newest = None;
         if self.is_checkpoint_stale() {
-            let seqs = self.scan_index(&call.principal.tenant, &search.filters, None)?;
-            newest = seqs.first().copied();
+            let mut scan = self.index_scan(call, search, None);
+            newest = match scan.step()? {
+                Step::Match(seq) => Some(seq),
+                Step::Skipped => scan.position.map(|position| Seq(position.0 - 1)),
+                Step::End => None,
+            };
             self.seal_for_reader(newest, call.deadline).await;
         }
         self.search_base(known, newest)
@@ -144,7 +158,7 @@ impl<E: Env> Api<E> {
         &self,
         call: &Call,
         search: &SearchQuery,
-        mut after: Option<Seq>,
+        after: Option<Seq>,
         base: Option<&ProofBase>,
         budget: &mut Budget,
     ) -> Result<FindResult, ApiError> {
@@ -160,83 +174,74 @@ impl<E: Env> Api<E> {
 
         let is_governing = period::is_for_governing_entries(filters);
         let mut entries = Vec::new();
-        let mut has_more = true;
-        'page: while has_more {
-            let seqs = self.scan_index(tenant, filters, after)?;
-            has_more = seqs.len() == INDEX_BATCH;
-            for seq in seqs {
-                budget.is_late = budget.scanned > 0 && self.is_too_late_for(call, seq);
-                if entries.len() >= search.page_size || budget.is_spent() {
-                    has_more = true;
-                    break 'page;
-                }
-
-                after = Some(seq);
-                budget.scanned += 1;
-                // The indexes name expired entries until the store is rewritten.
-                if self.expiry_of(seq).is_some() {
+        let mut scan = self.index_scan(call, search, after);
+        let resume_after = loop {
+            let seq = match scan.step()? {
+                Step::Match(seq) => seq,
+                Step::Skipped if budget.is_spent() => break scan.position,
+                Step::Skipped => {
+                    budget.scanned += 1;
+                    tokio::task::coop::consume_budget().await;
                     continue;
                 }
+                Step::End => break None,
+            };
 
-                let line = self.read_entry(call, seq).await?;
-                let relative_to_period =
-                    period::compare_to_period(&call.principal, &line, is_governing)?;
-                if relative_to_period.is_lt() {
-                    // Times never decrease, so all further entries are too old as well.
-                    has_more = false;
-                    break 'page;
-                }
-                if relative_to_period.is_eq() && matches_filters(&line, filters)? {
-                    budget.bytes += line.len();
-                    entries.push(self.proof(seq, Some(line), base)?);
-                }
+            budget.is_late = budget.scanned > 0 && self.is_too_late_for(call, seq);
+            if entries.len() >= search.page_size || budget.is_spent() {
+                // A token names an existing entry. That after `seq` exists if any was passed over.
+                break Some(Seq(seq.0 + 1)).filter(|next| self.ledger.reader.size().covers(*next));
             }
-        }
+            budget.scanned += 1;
 
-        let resume_after = if has_more { after } else { None };
+            // The indexes name expired entries until the store is rewritten.
+            if self.expiry_of(seq).is_some() {
+                continue;
+            }
+
+            let line = self.read_entry(call, seq).await?;
+            let relative_to_period =
+                period::compare_to_period(&call.principal, &line, is_governing)?;
+            if relative_to_period.is_lt() {
+                // Times never decrease, so all further entries are too old as well.
+                break None;
+            }
+            if relative_to_period.is_eq() && search.is_in_period(&line)? {
+                budget.bytes += line.len();
+                entries.push(self.proof(seq, Some(line), base)?);
+            }
+        };
+
         Ok(FindResult {
             entries,
             next_page_token: page_token(base, resume_after),
         })
     }
 
-    /// Returns a batch of the entries that match the first filter, newest first.
-    fn scan_index(
-        &self,
-        tenant: &str,
-        filters: &[(Index, String)],
+    fn index_scan<'s>(
+        &'s self,
+        call: &'s Call,
+        search: &SearchQuery,
         after: Option<Seq>,
-    ) -> Result<Vec<Seq>, ApiError> {
-        let Some((by, name)) = filters.first() else {
-            return Ok(Vec::new());
-        };
-
-        let prefix = Prefix::indexed(tenant, *by, name);
-        let view = self.ledger.state.read();
-        let mut last = after.map(|seq| Key::Indexed {
-            tenant: tenant.to_owned(),
-            by: *by,
-            name: name.clone(),
-            seq,
-        });
-
-        let mut seqs = Vec::new();
-        let mut batch = INDEX_BATCH_FIRST;
-        while seqs.len() < INDEX_BATCH {
-            let limit = batch.min(INDEX_BATCH - seqs.len());
-            let keys = view.keys(&prefix, last.as_ref(), limit)?;
-            let is_last = keys.len() < limit;
-            seqs.extend(keys.iter().filter_map(|key| match key {
-                Key::Indexed { seq, .. } => Some(*seq),
-                _ => None,
-            }));
-            last = keys.into_iter().next_back();
-            batch = INDEX_BATCH;
-            if is_last {
-                break;
-            }
+    ) -> IndexScan<'s> {
+        let mut scan = IndexScan::new(&self.ledger.state, &call.principal.tenant, after);
+        for (by, name) in &search.filters {
+            scan.require_any(*by, vec![name.clone()]);
         }
-        Ok(seqs)
+        if let Some(period) = &search.period {
+            // Nothing occurs after it is recorded.
+            let latest = self
+                .ledger
+                .applying
+                .borrow()
+                .time
+                .max(self.cluster.env.wall());
+            scan.require_any(
+                Index::Trace,
+                search_names::in_period(&(*period.start()..=latest.min(*period.end()))),
+            );
+        }
+        scan
     }
 }
 
@@ -283,15 +288,10 @@ fn parse_filters(request: &FindRequest) -> Result<Vec<(Index, String)>, ApiError
         (Index::Actor, request.actor.clone()),
         (Index::Kind, request.kind.clone()),
     ];
-    let mut filters: Vec<_> = names
+    let filters: Vec<_> = names
         .into_iter()
         .filter(|(_, name)| !name.is_empty())
         .collect();
-
-    // Model lifecycle records are few, while one model may have made millions of decisions.
-    if request.kind == "model" {
-        filters.sort_by_key(|(by, _)| *by != Index::Kind);
-    }
     if filters.is_empty() {
         let message = "expected a decision, trace, person, model, actor or kind";
         return Err(ApiError::field("decision", message));
@@ -301,17 +301,6 @@ fn parse_filters(request: &FindRequest) -> Result<Vec<(Index, String)>, ApiError
         None => Ok(filters),
         Some((by, _)) => Err(ApiError::field(by.as_str(), "contains a NUL byte")),
     }
-}
-
-/// Checks whether an entry matches all filters.
-fn matches_filters(line: &[u8], filters: &[(Index, String)]) -> Result<bool, ApiError> {
-    // The index lookup has already applied a single filter.
-    if filters.len() == 1 {
-        return Ok(true);
-    }
-    let entry = parse_entry(line)?;
-    let names = names(&entry);
-    Ok(filters.iter().all(|name| names.contains(name)))
 }
 
 methods! {

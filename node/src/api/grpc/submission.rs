@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use candor_ledger::batch_read;
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::{RequestId, Seq};
 use candor_ledger::rules::{Item, LogState, Operation, Outcome, Request};
@@ -164,8 +165,11 @@ impl<E: Env> Api<E> {
             return Err(ApiError::field("operation", message));
         }
 
-        self.validate(&request, log.rules, at)?;
-        self.require_quota(&request)?;
+        // A tenant that may add no data may still read.
+        if !batch_read::is_operation(&request.operation) {
+            self.validate(&request, log.rules, at)?;
+            self.require_quota(&request)?;
+        }
         self.require_writable()?;
 
         let now = self.cluster.env.monotonic();

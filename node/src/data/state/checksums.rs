@@ -49,7 +49,7 @@ impl Checksums {
 }
 
 impl IndexChecksum {
-    /// Reads a store's checksum. Release 0.2.0 stored none.
+    /// Reads a store's checksum. An empty store has none.
     pub(super) fn read(store: &dyn StateStore) -> Result<Option<Self>, StateStoreError> {
         let Some(stored) = store.get(INDEX_CHECKSUM)? else {
             return Ok(None);

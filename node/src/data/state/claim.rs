@@ -8,9 +8,7 @@ use candor_ledger::rules::{RECORD_VERSION, StateDigest};
 
 /// The version of the encoding, and of the names under which entries are indexed. A store with
 /// another version is rebuilt from the ledger.
-const VERSION: u8 = 4;
-/// The version of release 0.2.0, whose stores `upgrade` converts.
-const FORMER_VERSION: u8 = 3;
+const VERSION: u8 = 5;
 
 /// Identifies a set of records by their digest and by the ledger prefix that they derive from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +35,7 @@ impl Claim {
         let (versions, rest) = bytes.split_first_chunk::<2>()?;
         let (size, rest) = rest.split_first_chunk::<8>()?;
         let (head, digest) = rest.split_first_chunk::<32>()?;
-        if !matches!(*versions, [VERSION | FORMER_VERSION, RECORD_VERSION]) {
+        if *versions != [VERSION, RECORD_VERSION] {
             return None;
         }
 

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::{Index, Key, Prefix, RULES_V5, names};
+use candor_ledger::search_names;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::packing::{PRESENT, index_key};
@@ -149,7 +150,10 @@ impl IndexKeys {
     }
 
     fn add(&mut self, entry: &Entry) {
-        let names = names(entry).into_iter();
+        let further = search_names::of(entry)
+            .into_iter()
+            .map(|name| (Index::Trace, name));
+        let names = names(entry).into_iter().chain(further);
         let prefixes = names.map(|(by, name)| Prefix::indexed(&entry.tenant, by, &name));
         let upgrade = is_upgrade_with_expiry(entry).then(upgrades_with_expiry);
         for prefix in prefixes.chain(upgrade) {

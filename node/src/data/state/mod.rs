@@ -49,7 +49,7 @@ mod replay;
 mod rewrite;
 mod sled;
 mod store;
-mod upgrade;
+
 mod verify;
 mod windows;
 mod write_buffer;

@@ -8,7 +8,7 @@ use candor_ledger::rules::{EvolveError, Overlay, ViewError, evolve_stub, evolve_
 use super::check::PROGRESS_INTERVAL;
 use super::replay::ReplayedExpiries;
 use super::store::unreadable;
-use super::upgrade::upgrade;
+
 use super::{Engine, FlushBatch, LiveState, MemoryLimits, StateStoreError, UnindexedEntries};
 use crate::data::store::{LedgerReader, Marker, StoreError};
 use crate::env::Disk;
@@ -259,6 +259,5 @@ fn load_if_valid<D: Disk>(
         ));
     }
 
-    let claim = upgrade(store.as_ref(), claim)?;
     LiveState::load(&store, claim, limits)
 }

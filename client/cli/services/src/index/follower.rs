@@ -19,6 +19,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tokio::sync::Mutex;
 
+use super::kept::KeptCovers;
+
 /// A request gets a new run for an idle ledger only after this long, just to have a current date.
 const IDLE_REUSE_MS: u64 = 60_000;
 
@@ -52,6 +54,7 @@ pub(super) struct Indexer {
     directory: Directory,
     /// `None` before the first use and after an error, so that the files are opened again.
     builder: Mutex<Option<Builder>>,
+    pub(super) kept: KeptCovers,
     must_rebuild: AtomicBool,
     /// Until then, only a request causes a rewrite.
     next_rewrite: Mutex<Instant>,
@@ -72,6 +75,7 @@ impl Indexer {
             client,
             directory: directory.with_context(|| format!("cannot open `{}`", dir.display()))?,
             builder: Mutex::new(None),
+            kept: KeptCovers::default(),
             must_rebuild: AtomicBool::new(false),
             next_rewrite: Mutex::new(Instant::now()),
             covered: Gauge::default(),

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use tokio::task::JoinSet;
 
 mod follower;
+mod kept;
 mod listener;
 mod sending;
 mod service;

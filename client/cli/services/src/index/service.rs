@@ -219,8 +219,11 @@ async fn prove_period(
         let message = format!("expected at most {PERIOD_NAMES_MAX} cases and models");
         return Err(Status::out_of_range(message));
     }
-    let cover =
+    let mut cover =
         authorized_cover(indexer, tenants, &request.tenant, request.min_size, token).await?;
+    if request.for_case_file {
+        cover = indexer.kept.get(cover, request.to)?;
+    }
 
     let permit = PROOFS.acquire().await;
     let permit = Arc::new(permit.expect("invariant: the semaphore is never closed"));

@@ -19,6 +19,7 @@ use candor_node::principal::Right;
 mod agreement;
 mod cached_results;
 mod completeness;
+mod costs;
 mod interruptions;
 mod journal;
 mod later_imports;

@@ -124,7 +124,7 @@ async fn records_are_found_by_any_id_by_their_key_and_by_a_local_day() {
     }
 
     let limited = run(root, "record find 4711 --max-records 1");
-    assert_contains(&limited, &["0 found", "continue with --before"]);
+    assert_contains(&limited, &["1 found"]);
     let in_india = run(root, "record find proxied --timezone Asia/Kolkata");
     assert_contains(&in_india, &["2026-04-29T07:00:00+05:30"]);
 }
@@ -186,9 +186,11 @@ async fn a_phrase_search_needs_the_right_states_its_gaps_and_stores_no_phrase() 
     assert_eq!(all["unsearched_before"], Value::Null);
     let recorded = &find(root, "--kind content_search")["entries"][0];
     assert_eq!(recorded["seq"], all["search_entry"]);
-    assert_eq!(
-        recorded["body"]["record"],
-        json!({"entries": 6, "searched_cases": 3})
+    let fields = &recorded["body"]["record"];
+    assert_eq!([&fields["entries"], &fields["searched_cases"]], [6, 3]);
+    assert_contains(
+        &run(root, "record show image"),
+        &["service-a searched the contents"],
     );
 
     for limit in ["--max-records 2", "--limit 1"] {
@@ -200,7 +202,7 @@ async fn a_phrase_search_needs_the_right_states_its_gaps_and_stores_no_phrase() 
         );
     }
 
-    // A search reads no case beyond its last hit, if hits are frequent.
+    // Only a case that is shown gets an entry, and a view of all its turns gets one.
     let events = || {
         let timeline = run(root, "record show long --output json");
         timeline.matches("record.read").count()
@@ -208,6 +210,8 @@ async fn a_phrase_search_needs_the_right_states_its_gaps_and_stores_no_phrase() 
     let before = events();
     assert_eq!(cases(&search("--limit 1")["hits"]), "streamed");
     assert!(before > 0 && events() == before);
+    run(root, "record show long --contents");
+    assert_eq!(events(), before + 1);
 
     assert_eq!(
         cases(&search("--person ann --config examiner.toml")["hits"]),

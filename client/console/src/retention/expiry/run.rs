@@ -47,6 +47,10 @@ const CHECKER_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 0 } else {
 /// this long to arrive.
 const IN_FLIGHT_MS: u64 = 5_000;
 
+/// Each removal makes the nodes, the index and the watchers copy their stores. So a scheduled run
+/// removes nothing for this long after one: a week, less the time that a run may take.
+const BATCH_INTERVAL_MS: u64 = (7 * 24 - 12) * 3_600_000;
+
 /// What a run has done.
 #[derive(Default)]
 pub(crate) struct Outcome {
@@ -56,6 +60,8 @@ pub(crate) struct Outcome {
     pub(crate) held: usize,
     /// The expiries whose grace period is over, and which no checker has seen yet.
     pub(crate) unchecked: usize,
+    /// The expiries whose grace period is over, and which wait for the week's batch.
+    pub(crate) batched: usize,
     pub(crate) errors: Vec<String>,
 }
 
@@ -69,11 +75,38 @@ struct Run<'r> {
     /// The entries that verdicts depend on, up to but not including `context_end`.
     context: Vec<Entry>,
     context_end: u64,
+    waits_for_batch: bool,
     outcome: Outcome,
 }
 
 /// Fails only if it cannot start. Later errors are part of the outcome.
 pub(crate) async fn expire(replica: &Replica, recorder: &dyn Recorder) -> anyhow::Result<Outcome> {
+    run(replica, recorder, false).await
+}
+
+/// Like [`expire`], but removes only once a week.
+pub(crate) async fn expire_on_schedule(
+    replica: &Replica,
+    recorder: &dyn Recorder,
+) -> anyhow::Result<Outcome> {
+    let snapshot = replica.snapshot()?;
+    let last = snapshot.expiries.last_removal();
+    let mut waits_for_batch = false;
+    if last >= snapshot.first.0.max(1)
+        && let Some(line) = block_in_place(|| snapshot.lines_at(vec![last]))?.get(&last)
+    {
+        let removal = Entry::parse(line.as_bytes())?;
+        waits_for_batch = removal.tenant == snapshot.tenant()
+            && snapshot.checkpoint.sealed() < removal.time.plus_millis(BATCH_INTERVAL_MS);
+    }
+    run(replica, recorder, waits_for_batch).await
+}
+
+async fn run(
+    replica: &Replica,
+    recorder: &dyn Recorder,
+    waits_for_batch: bool,
+) -> anyhow::Result<Outcome> {
     let mut run = Run {
         replica,
         recorder,
@@ -81,6 +114,7 @@ pub(crate) async fn expire(replica: &Replica, recorder: &dyn Recorder) -> anyhow
         void: BTreeSet::new(),
         context: Vec::new(),
         context_end: 0,
+        waits_for_batch,
         outcome: Outcome::default(),
     };
     replica.keep_fresh().await;
@@ -106,6 +140,10 @@ impl Outcome {
         if self.unchecked > 0 {
             let declarations = pluralize(self.unchecked, "declaration");
             sentences.push(format!("No checker has seen {declarations} yet."));
+        }
+        if self.batched > 0 {
+            let declarations = pluralize(self.batched, "declaration");
+            sentences.push(format!("The weekly removal will take {declarations}."));
         }
         sentences.join(" ")
     }
@@ -183,6 +221,10 @@ impl Run<'_> {
                 if expiry.end.is_ok_and(|end| end <= time) && !has_failed {
                     due.push(expiry.declared);
                 }
+            }
+            if self.waits_for_batch {
+                self.outcome.batched = due.len();
+                return Ok(());
             }
             block_in_place(|| self.retain_well_counted(&mut due, &snapshot))?;
             self.retain_checked(&mut due).await?;

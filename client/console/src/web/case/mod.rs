@@ -6,6 +6,7 @@ use askama::Template;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
+use candor_client::find::Reader;
 use candor_client::{AnchorOptions, AuditTrail, Client, ErrorCode, Story};
 use candor_ledger::entry::{Body, Subject, tenant};
 use candor_ledger::escape::escaped;
@@ -58,6 +59,7 @@ struct CasePage {
     /// Whether the page has read the contents, and whether there are any.
     shows_contents: bool,
     has_contents: bool,
+    readers: Vec<Reader>,
     guard: HiddenFields,
     as_of: String,
 }
@@ -145,6 +147,7 @@ pub(super) async fn timeline(
         is_held: trail.hold().is_some(),
         shows_contents: params.contents.is_some(),
         has_contents: has_contents(trail),
+        readers: user.client.readers(trail).await?,
         guard: HiddenFields::new(&user),
         as_of: as_of.unwrap_or_default(),
         id: params.id,

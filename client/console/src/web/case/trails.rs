@@ -1,8 +1,11 @@
 //! Remembers the verified entries of long cases, so that a view fetches only the newer ones.
 //!
-//! Showing contents adds an entry for each read. No page shows those, so they are not kept.
+//! Of the reads of contents, only the last of each actor and sort is kept. No page shows more.
+
+use std::collections::BTreeSet;
 
 use candor_client::{AuditTrail, Client, Error, Story};
+use candor_ledger::contents::is_export;
 use candor_ledger::entry::{Body, Subject};
 use parking_lot::Mutex;
 
@@ -37,12 +40,20 @@ impl Trails {
         };
 
         // The next view continues from the last entry, so that stays even if it is a read.
-        let shown = sealed.filter(|event| !matches!(event.entry.body, Body::RecordRead(_)));
+        let mut readers = BTreeSet::new();
+        let mut shown: Vec<_> = sealed
+            .rev()
+            .filter(|event| {
+                !matches!(event.entry.body, Body::RecordRead(_))
+                    || readers.insert((&event.entry.actor, is_export(&event.entry)))
+            })
+            .collect();
+        shown.reverse();
         let kept = AuditTrail {
             origin: trail.origin.clone(),
             tenant: trail.tenant.clone(),
             subject: trail.subject.clone(),
-            entries: shown.chain([last]).cloned().collect(),
+            entries: shown.into_iter().chain([last]).cloned().collect(),
             checkpoint: None,
         };
         let len = kept.entries.len();

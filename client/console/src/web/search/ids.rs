@@ -13,7 +13,6 @@ use crate::sql::window::Source;
 use crate::web::Shared;
 use crate::web::error::{PageResult, render};
 use crate::web::frame::Frame;
-use crate::web::internal::exclusion_sql;
 use crate::web::listing::{Listing, ROWS_FULL_PAGE};
 use crate::web::session::User;
 
@@ -41,7 +40,11 @@ struct ApiKeyPage {
 }
 
 impl IdMatches {
-    pub(super) async fn find(tables: &Tables, query: &IdQuery) -> anyhow::Result<Self> {
+    pub(super) async fn find(
+        tables: &Tables,
+        query: &IdQuery,
+        condition: &str,
+    ) -> anyhow::Result<Self> {
         let mut matches = Self::default();
         let add = |entry: Entry| {
             if let Some(digest) = query.key_digest(&entry) {
@@ -58,9 +61,9 @@ impl IdMatches {
         };
 
         let (has_needle, params) = any_value("contains(line, $value)", query.needles());
-        let is_shown = exclusion_sql();
+
         let sql = format!(
-            "SELECT line FROM entries WHERE kind IS NOT NULL AND {is_shown} AND ({has_needle})"
+            "SELECT line FROM entries WHERE kind IS NOT NULL AND {condition} AND ({has_needle})"
         );
         tables.each_entry(&sql, params, add).await?;
         Ok(matches)

@@ -12,14 +12,17 @@ use candor_ledger::time::Micros;
 use candor_records::schema::field;
 use serde::Deserialize;
 
+mod extent;
 pub(super) mod ids;
 pub(super) mod phrase;
 
+use self::extent::Extent;
 use super::Shared;
 use super::error::{PageError, PageResult, render};
 use super::frame::{Frame, url};
 use super::session::User;
 use super::unit::{display_name, format_thousands};
+use crate::sql::Tables;
 use crate::sql::persons::pseudonyms;
 use ids::{IdMatches, MATCHES_MAX};
 use phrase::PhraseForm;
@@ -56,6 +59,8 @@ struct SearchPage {
     /// The reason why persons could not be searched.
     error: Option<String>,
     form: PhraseForm,
+    /// The text for a scan of all history, if that could find more.
+    scan: Option<String>,
     as_of: String,
 }
 
@@ -71,6 +76,8 @@ struct Match {
 #[derive(Deserialize)]
 pub(super) struct SearchForm {
     q: String,
+    /// Set if the user has chosen to read all history.
+    scan: Option<String>,
 }
 
 pub(super) async fn help(user: User) -> PageResult {
@@ -78,6 +85,7 @@ pub(super) async fn help(user: User) -> PageResult {
         text: String::new(),
         matches: Vec::new(),
         error: None,
+        scan: None,
         form: PhraseForm::new(&user, ""),
         as_of: String::new(),
     })
@@ -121,23 +129,14 @@ pub(super) async fn search(
         Err(cause) => error = Some(format!("{cause:#}")),
     }
 
-    let params = [
-        ("text", text.to_owned()),
-        ("lower", text.to_lowercase()),
-        ("fingerprint", fingerprint_subject(text)),
-    ];
-    let params = params.map(|(name, value)| (name.to_owned(), value));
-    let add = |row: [Option<&str>; 3]| {
-        let [what, name, entries] = row.map(Option::unwrap_or_default);
-        matches.push(Match::new(what, name, entries));
-        Ok(())
+    let ids = IdQuery::any(&user.client, text);
+    let extent = match form.scan {
+        Some(_) => Extent::all(),
+        None => tokio::task::block_in_place(|| {
+            Extent::indexed(&view.snapshot, text, &ids, &fingerprint_subject(text))
+        })?,
     };
-    let sql = SQL.replace("SHOWN", &super::internal::exclusion_sql());
-    view.tables.each_row(&sql, params.into(), add).await?;
-
-    let by_id = IdMatches::find(&view.tables, &IdQuery::any(&user.client, text)).await?;
-    let is_key = by_id.key_calls > 0 || KEY_PREFIXES.iter().any(|prefix| text.starts_with(prefix));
-    add_id_matches(&mut matches, by_id);
+    let is_key = add_matches(&view.tables, text, &ids, &extent, &mut matches).await?;
 
     let exact: Vec<_> = matches
         .iter()
@@ -157,11 +156,51 @@ pub(super) async fn search(
         })
         .to_string(),
         form: PhraseForm::new(&user, if is_key { "" } else { text }),
+        scan: (extent.is_partial && !is_key).then(|| text.to_owned()),
         matches,
         error,
         as_of: view.snapshot.as_of(),
     };
     Ok(render(&page)?.into_response())
+}
+
+/// Adds the matches by ID or name. Returns whether the text is an API key.
+async fn add_matches(
+    tables: &Tables,
+    text: &str,
+    ids: &IdQuery,
+    extent: &Extent,
+    matches: &mut Vec<Match>,
+) -> anyhow::Result<bool> {
+    let condition = format!(
+        "{} AND {}",
+        extent.condition,
+        super::internal::exclusion_sql()
+    );
+    let params = [
+        ("text", text.to_owned()),
+        ("lower", text.to_lowercase()),
+        ("fingerprint", fingerprint_subject(text)),
+    ];
+    let params = params.map(|(name, value)| (name.to_owned(), value));
+    let add = |row: [Option<&str>; 3]| {
+        let [what, name, entries] = row.map(Option::unwrap_or_default);
+        matches.push(Match::new(what, name, entries));
+        Ok(())
+    };
+    let sql = SQL.replace("SHOWN", &condition);
+    tables.each_row(&sql, params.into(), add).await?;
+
+    let by_id = IdMatches::find(tables, ids, &condition).await?;
+    let is_key = by_id.key_calls > 0 || KEY_PREFIXES.iter().any(|prefix| text.starts_with(prefix));
+    add_id_matches(matches, by_id);
+
+    if extent.is_partial {
+        for result in matches.iter_mut().filter(|result| result.what != "Person") {
+            result.entries.clear();
+        }
+    }
+    Ok(is_key)
 }
 
 fn add_id_matches(matches: &mut Vec<Match>, by_id: IdMatches) {

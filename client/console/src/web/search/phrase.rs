@@ -3,7 +3,7 @@
 //! Only its task has the phrase and the person. A result has positions and no text: each view reads
 //! the excerpts anew, so the nodes check the right, record the read and withhold what was erased.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,36 +13,32 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use candor_client::Client;
-use candor_client::find::{Hit, PhraseReport, PhraseSearch, RECORDS_DEFAULT, RecordFilter};
+use candor_client::find::{Hit, PhraseReport, PhraseSearch, RecordFilter};
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::names;
 use candor_records::phrase::{Excerpt, Phrase};
 use candor_records::transcript::role;
+use indicatif::HumanDuration;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
+use tokio::task::block_in_place;
 
+use crate::replica::Snapshot;
 use crate::web::Shared;
 use crate::web::error::{PageError, render};
-use crate::web::form::{Fields, InField as _, invalid};
+use crate::web::form::{Fields, InField as _};
 use crate::web::frame::{Frame, url};
 use crate::web::range::Range;
 use crate::web::session::{SESSION_LIFETIME, User, new_secret};
 use crate::web::unit::{display_name, format_time, pluralize};
-use crate::web::view::View;
-
-/// The numbers of records that the form offers to read.
-const LIMITS: [usize; 3] = [1_000, RECORDS_DEFAULT, 100_000];
 
 /// A search ends when it has found this many cases.
 const HITS_MAX: usize = 25;
 
 /// The time that a request waits for the search to end before it shows the progress.
 const WAIT: Duration = Duration::from_secs(2);
-
-/// The replica has nearly all records of a period that ended this long before its checkpoint.
-const SETTLED_MILLIS: u64 = 86_400_000;
 
 /// The last search of each session, by the session's form token.
 #[derive(Default)]
@@ -79,7 +75,7 @@ pub(super) struct PhraseForm {
     phrase: String,
     range: Range,
     model: String,
-    limit: usize,
+
     /// The position at which the last search can be continued.
     before: Option<Seq>,
 }
@@ -99,7 +95,8 @@ struct ShownHit {
     url: String,
     time: String,
     role: String,
-    excerpt: Excerpt,
+    /// Reading it adds an entry, so a page that reloads itself has none.
+    excerpt: Option<Excerpt>,
 }
 
 /// Starts a search, in place of the session's last one.
@@ -119,7 +116,7 @@ pub(in crate::web) async fn start(
     filter.from = form.range.since;
     filter.to = form.range.until;
     filter.before = form.before;
-    complete_from_replica(&mut filter, &console.view().await?).await?;
+    filter.known_kinds = block_in_place(|| kinds(&console.replica.snapshot()?))?;
 
     let run = Arc::new(Run {
         id: new_secret(),
@@ -131,8 +128,7 @@ pub(in crate::web) async fn start(
     });
     console.searches.replace(&user, Arc::clone(&run));
 
-    let search = PhraseSearch::new(phrase, filter, run.form.limit, HITS_MAX);
-    tokio::spawn(Arc::clone(&run).execute(search, user.client));
+    tokio::spawn(Arc::clone(&run).execute(phrase, filter, user.client));
     Ok(run.redirect().await)
 }
 
@@ -159,13 +155,23 @@ pub(in crate::web) async fn page(
     let RunState { report, ending } = run.state.borrow().clone();
 
     let hits = match ending {
-        Some(_) => user.client.read_excerpts(&report.hits).await?,
-        None => Vec::new(),
+        Some(_) => user
+            .client
+            .read_excerpts(&report.hits)
+            .await?
+            .into_iter()
+            .map(|(hit, excerpt)| ShownHit::new(&hit, Some(excerpt)))
+            .collect(),
+        None => report
+            .hits
+            .iter()
+            .map(|hit| ShownHit::new(hit, None))
+            .collect(),
     };
     let refresh = ending.is_none().then_some([(header::REFRESH, "2")]);
     let page = ResultPage {
         scope: run.scope.clone(),
-        hits: hits.into_iter().map(ShownHit::new).collect(),
+        hits,
         form: PhraseForm {
             before: report.unsearched_before,
             ..run.form.clone()
@@ -181,31 +187,21 @@ fn expired() -> PageError {
     PageError::Status(StatusCode::NOT_FOUND, message.to_owned())
 }
 
-/// Adds what the nodes have no index for: the kinds of records, and where a past period ends.
-async fn complete_from_replica(filter: &mut RecordFilter, view: &View) -> anyhow::Result<()> {
-    let until = filter.to.unwrap_or_default();
-    let sql = format!(
-        "SELECT kind, MAX(CASE WHEN CAST(LEAST(occurred, time) AS BIGINT) <= {} THEN seq END)
-         FROM entries WHERE kind IS NOT NULL GROUP BY kind",
-        until.0
-    );
-
-    let mut last = None;
-    let add = |[kind, seq]: [Option<&str>; 2]| {
-        filter.known_kinds.extend(kind.map(str::to_owned));
-        last = last.max(seq.map(str::parse::<u64>).transpose()?);
-        Ok(())
-    };
-    view.tables.each_row(&sql, Vec::new(), add).await?;
-
-    let sealed = view.snapshot.checkpoint.sealed();
-    let is_past = filter
-        .to
-        .is_some_and(|to| to.plus_millis(SETTLED_MILLIS) < sealed);
-    if is_past && filter.before.is_none() {
-        filter.before = last.map(|seq| Seq(seq + 1));
+/// Lists the kinds of records, which the nodes cannot.
+fn kinds(snapshot: &Snapshot) -> anyhow::Result<BTreeSet<String>> {
+    let mut kinds = BTreeSet::new();
+    for part in snapshot.parts() {
+        match part.outline.values("kind") {
+            Some(listed) => kinds.extend(listed.iter().cloned()),
+            None => kinds.extend(
+                part.read(&["kind"])?
+                    .texts("kind")
+                    .values()
+                    .map(str::to_owned),
+            ),
+        }
     }
-    Ok(())
+    Ok(kinds)
 }
 
 fn describe(filter: &RecordFilter, range: &Range) -> String {
@@ -244,14 +240,20 @@ impl PhraseRuns {
 }
 
 impl Run {
-    async fn execute(self: Arc<Self>, search: PhraseSearch, client: Client) {
-        let mut report = PhraseReport::default();
-        let publish = |report: &PhraseReport| {
-            self.state
-                .send_modify(|state| state.report.clone_from(report));
+    async fn execute(self: Arc<Self>, phrase: Phrase, filter: RecordFilter, client: Client) {
+        let searching = async {
+            let mut search =
+                PhraseSearch::start(&client, phrase, &filter, usize::MAX, HITS_MAX).await?;
+            loop {
+                self.state
+                    .send_modify(|state| state.report.clone_from(search.report()));
+                if !search.advance().await? {
+                    return anyhow::Ok(());
+                }
+            }
         };
         let ending = tokio::select! {
-            result = search.run(&client, &mut report, publish) => match result {
+            result = searching => match result {
                 Ok(()) => Ending::Finished,
                 Err(error) => Ending::Failed(error.to_string()),
             },
@@ -277,22 +279,18 @@ impl PhraseForm {
             phrase: phrase.to_owned(),
             range: Frame::current().range.clone(),
             model: String::new(),
-            limit: RECORDS_DEFAULT,
+
             before: None,
         }
     }
 
     fn from_fields(user: &User, fields: &Fields) -> anyhow::Result<Self> {
         let zone = &Frame::current().zone;
-        let limit = LIMITS
-            .into_iter()
-            .find(|limit| limit.to_string() == fields.get("limit"));
         let before = fields.optional("before").map(|seq| seq.parse().map(Seq));
         Ok(Self {
             range: Range::requested("", fields.get("since"), fields.get("until"), zone)
                 .in_field("until")?,
             model: fields.get("model").to_owned(),
-            limit: limit.ok_or_else(|| invalid("limit", "Choose one of the limits."))?,
             before: before.transpose().in_field("before")?,
             ..Self::new(user, "")
         })
@@ -300,21 +298,19 @@ impl PhraseForm {
 }
 
 impl ResultPage {
+    fn remaining(&self) -> Option<HumanDuration> {
+        self.report.remaining.map(HumanDuration)
+    }
+
     /// Lists what was not searched, each with its reason.
     fn gaps(&self) -> Vec<String> {
         let report = &self.report;
         let mut gaps = Vec::new();
         if !matches!(self.ending, Some(Ending::Finished)) {
             gaps.push("the remaining records, because the search did not finish".to_owned());
-        } else if report.searched < report.selected {
-            gaps.push(format!("older cases, because {HITS_MAX} were found"));
         } else if report.unsearched_before.is_some() {
-            let limit = pluralize(self.form.limit, "record");
-            gaps.push(format!(
-                "older records, because the limit of {limit} was reached"
-            ));
+            gaps.push(format!("older cases, because {HITS_MAX} were found"));
         }
-
         for (reason, count) in &report.not_searched {
             gaps.push(format!(
                 "{} {}",
@@ -327,7 +323,7 @@ impl ResultPage {
 }
 
 impl ShownHit {
-    fn new((hit, excerpt): (Hit, Excerpt)) -> Self {
+    fn new(hit: &Hit, excerpt: Option<Excerpt>) -> Self {
         let seq = hit.seq.to_string();
         let (name, url) = match &hit.subject {
             Subject::Decision(id) => {

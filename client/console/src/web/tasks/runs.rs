@@ -506,7 +506,11 @@ impl Job {
             approver: &self.approver,
             policy: self.console.tasks.outside_args.policy(&self.client)?,
         };
-        let outcome = expiry::run::expire(replica, &cluster).await?;
+        let outcome = if run.is_scheduled {
+            expiry::run::expire_on_schedule(replica, &cluster).await?
+        } else {
+            expiry::run::expire(replica, &cluster).await?
+        };
         run.expiry = Some(outcome.summary());
         outcome.check()
     }

@@ -1,0 +1,171 @@
+//! What a report says about all of its cases together. The page is rendered from these figures, so
+//! the cases need not be in memory at once. `page/counting.rs` counts them.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use candor_records::mandate::{Question, Rating};
+use serde::{Deserialize, Serialize};
+
+use crate::strays::Count;
+
+/// The values that a [`Ranking`] names.
+const TOP_LEN: usize = 3;
+
+/// The different values that a [`Ranking`] carries from one part of a case file to the next.
+const DISTINCT_MAX: usize = 10_000;
+
+/// A model's name and version.
+pub(crate) type ModelKey = (String, Option<String>);
+
+/// Sums over cases. Unless a field says otherwise, it leaves out those that were retracted.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Figures {
+    /// The events in the scope, retracted or not. The index must have exactly as many.
+    pub(crate) selected_events: usize,
+    /// All events of the period that the cases have.
+    pub(crate) events: Count,
+    /// With the retracted ones.
+    pub(crate) all_cases: usize,
+    pub(crate) cases: usize,
+    /// The cases in which no model answered.
+    pub(crate) unanswered: usize,
+    /// The other cases without anything to judge.
+    pub(crate) unjudged: usize,
+    pub(crate) governed: Counts,
+    pub(crate) questions: BTreeMap<String, QuestionFigures>,
+    pub(crate) violations: Violations,
+    pub(crate) retractions: Retractions,
+    pub(crate) decisions: Decisions,
+    /// Every spelling of a model, also in retracted cases.
+    pub(crate) models: BTreeSet<ModelKey>,
+    /// The cases by the name that the page shows, in its order.
+    pub(crate) cases_by_model: Vec<(ModelKey, usize)>,
+    pub(crate) deciders: BTreeSet<String>,
+    /// The records by how they were captured.
+    pub(crate) captured: Counts,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct QuestionFigures {
+    pub(crate) answers: Counts,
+    /// Why the records do not settle it.
+    pub(crate) open_reasons: Ranking,
+    pub(crate) violations: Violations,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Violations {
+    pub(crate) all: usize,
+    pub(crate) resolved: usize,
+    pub(crate) accepted: usize,
+    pub(crate) open: usize,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Retractions {
+    pub(crate) records: usize,
+    pub(crate) cases: usize,
+    /// The cases of which nothing is left to judge.
+    pub(crate) whole_cases: usize,
+    pub(crate) with_violation: usize,
+    /// The cases with a retracted record that was not imported.
+    pub(crate) not_imported: usize,
+    /// The cases that keep the report from a "yes".
+    pub(crate) relied_on: usize,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Decisions {
+    pub(crate) cases: usize,
+    /// The first and the last wall time, in microseconds.
+    pub(crate) dates: Option<(u64, u64)>,
+    pub(crate) categories: Ranking,
+    pub(crate) purposes: Ranking,
+    pub(crate) predictions: Ranking,
+    pub(crate) results: Ranking,
+    pub(crate) reviewed: usize,
+    pub(crate) overridden: usize,
+    /// The cases whose reviews only the decision's own record states.
+    pub(crate) reviewed_as_stated: usize,
+    pub(crate) awaiting_review: usize,
+    /// The cases that did not end with the model's result.
+    pub(crate) changed: usize,
+    pub(crate) set_aside: usize,
+    pub(crate) with_truth: usize,
+    pub(crate) right: usize,
+    /// Whether any true result is a value that the model gave.
+    pub(crate) has_comparable_truth: bool,
+}
+
+/// Numbers by a name.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Counts(BTreeMap<String, usize>);
+
+/// The most frequent of some values.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Ranking {
+    pub(crate) top: Vec<(String, usize)>,
+    pub(crate) distinct: usize,
+    pub(crate) total: usize,
+    /// Whether there were too many values to count each. Only `total` is then exact.
+    pub(crate) has_overflowed: bool,
+    /// By a key, the value's first spelling and its count.
+    #[serde(skip)]
+    counts: BTreeMap<String, (String, usize)>,
+}
+
+impl Figures {
+    pub(crate) fn question(&self, question: Question) -> Option<&QuestionFigures> {
+        self.questions.get(question.name())
+    }
+
+    pub(crate) fn count(&self, rating: Rating) -> usize {
+        self.governed.get(rating.name())
+    }
+}
+
+impl Counts {
+    pub(crate) fn add(&mut self, name: &str) {
+        *self.0.entry(name.to_owned()).or_default() += 1;
+    }
+
+    pub(crate) fn get(&self, name: &str) -> usize {
+        self.0.get(name).copied().unwrap_or_default()
+    }
+}
+
+impl Ranking {
+    /// Counts values, each given by the key by which it compares, and as it is spelled.
+    pub(crate) fn extend(&mut self, values: impl Iterator<Item = (String, String)>) {
+        if self.counts.len() > DISTINCT_MAX {
+            self.has_overflowed = true;
+            self.counts.retain(|_, counted| self.top.contains(counted));
+        }
+
+        for (key, spelling) in values {
+            let (_, count) = self.counts.entry(key).or_insert((spelling, 0));
+            *count += 1;
+            self.total += 1;
+        }
+
+        let mut ranked: Vec<_> = self.counts.values().collect();
+        ranked.sort_by_key(|(_, count)| Reverse(*count));
+        self.distinct = ranked.len();
+        self.top = ranked.into_iter().take(TOP_LEN).cloned().collect();
+    }
+
+    pub(crate) fn extend_texts(&mut self, texts: impl Iterator<Item = String>) {
+        self.extend(texts.map(|text| (text.clone(), text)));
+    }
+
+    pub(crate) fn contains(&self, key: &str) -> bool {
+        self.counts.contains_key(key)
+    }
+}
