@@ -31,7 +31,7 @@ class CaseFile(unittest.TestCase):
             for number in range(30)
         ]
         (folder / "rows.json").write_text(json.dumps(rows))
-        run(CANDOR, "record", "import", str(folder / "rows.json"), f"--config={ledger}")
+        run(CANDOR, "record", "import", str(folder / "rows.json"), "--merge", f"--config={ledger}")
 
         page = folder / "quarter.html"
         console = [os.environ["CANDOR_CONSOLE"], f"--config={ledger}", f"--folder={folder}/replica"]

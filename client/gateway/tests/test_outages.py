@@ -154,7 +154,8 @@ class Outages(unittest.TestCase):
         gateway = self.start(routes)
         limits = resource.getrlimit(resource.RLIMIT_FSIZE)
         resource.prlimit(gateway.process.pid, resource.RLIMIT_FSIZE, (50_000, limits[1]))
-        request = {"model": "small", "messages": [{"role": "user", "content": "x" * 50_000}]}
+        incompressible = os.urandom(50_000).hex()
+        request = {"model": "small", "messages": [{"role": "user", "content": incompressible}]}
         options: Any = {"json": request, "headers": {"x-candor-decision": self.run_id}}
         with httpx.Client(base_url=gateway.url.removesuffix("/v1"), timeout=120) as http:
             paths = [f"/r/{name}/v1/chat/completions" for name in ("strict", "lenient")]

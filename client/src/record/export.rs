@@ -10,7 +10,6 @@ use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_proto::ErrorCode;
 use candor_records::view::Record;
-use futures::StreamExt as _;
 
 use super::batch_read::{Access, Wanted};
 use super::content::Purpose;

@@ -28,6 +28,7 @@ use super::error::{PageError, describe_error, render};
 use super::frame::{Frame, url};
 use super::listing::{Listing, ROWS_COMPACT};
 use super::range::Range;
+use super::recent::Recent;
 use super::session::{User, new_secret};
 use super::submission::{HiddenFields, Outcome, OutcomeParams};
 use super::unit::{Unit, display_name, pluralize};
@@ -40,7 +41,7 @@ use crate::reports::table::Table;
 use crate::sql::window::Source;
 
 const PREDICTIONS_SQL: &str = "SELECT model, prediction, COUNT(*) AS decisions FROM decisions
-    WHERE prediction IS NOT NULL
+    WHERE WITHIN AND prediction IS NOT NULL
       AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
     GROUP BY model, prediction ORDER BY decisions DESC, model, prediction";
 
@@ -199,10 +200,18 @@ pub(super) async fn page(
     }
 
     if page.tables.is_empty() && page.progress.is_none() {
+        let recent = Recent::with(&view.snapshot, |[kind, ..]| kind == "decision")?;
+        let is_all = recent.is_all || frame.has_chosen_range();
+        let sql =
+            PREDICTIONS_SQL.replace("WITHIN", if is_all { "TRUE" } else { &recent.condition });
         let predictions = view.list(Listing {
             id: "predictions",
-            title: "Recorded predictions",
-            source: Source::Sql(PREDICTIONS_SQL, frame.range.bounds()?),
+            title: if is_all {
+                "Recorded predictions"
+            } else {
+                "The newest predictions"
+            },
+            source: Source::Sql(&sql, frame.range.bounds()?),
             rows: ROWS_COMPACT,
             empty: "No decision in this time range has a prediction.",
         });

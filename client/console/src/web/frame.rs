@@ -34,6 +34,9 @@ const TIMED: [&str; 9] = [
     "/search/api-key",
 ];
 
+/// The pages that read every entry of their range. On a large ledger, they open on its newest days.
+const SCANNING: [&str; 3] = ["/cache", "/dashboards/calls", "/models"];
+
 /// The cookie with the IANA name of the user's time zone.
 pub(super) const ZONE_COOKIE: &str = "candor-console-zone";
 
@@ -89,7 +92,7 @@ pub(super) async fn provide(State(console): Shared, request: Request, next: Next
 
     let error = match frame.requested_range() {
         Ok(range) => {
-            frame.range = range;
+            frame.range = frame.recent_range(&console).unwrap_or(range);
             None
         }
         Err(error) if frame.has_range() => Some(error),
@@ -259,8 +262,9 @@ impl Frame {
     /// Returns the URL of this page for another range.
     pub(crate) fn with_range(&self, key: &str) -> String {
         let mut params = self.without_range();
-        // The overview has another default.
-        let is_explicit = key.is_empty() && self.path == "/";
+        // These pages have another default.
+        let is_explicit =
+            key.is_empty() && (self.path == "/" || SCANNING.contains(&self.path.as_str()));
         params.push(("range", if is_explicit { ALL_TIME_KEY } else { key }));
         url(&self.path, &params)
     }
@@ -276,6 +280,22 @@ impl Frame {
             .filter(|(name, _)| !is_dropped(name))
             .map(|(name, value)| (name.as_str(), value.as_str()))
             .collect()
+    }
+
+    fn recent_range(&self, console: &super::Console) -> Option<Range> {
+        if !SCANNING.contains(&self.path.as_str())
+            || self.has_chosen_range()
+            || !self.param("format").is_empty()
+        {
+            return None;
+        }
+        let since = Some(super::recent::start(&console.replica.snapshot().ok()?)?);
+        let day = Range {
+            since,
+            ..Range::default()
+        }
+        .first_day(&self.zone);
+        Range::requested("", &day, "", &self.zone).ok()
     }
 
     fn requested_range(&self) -> anyhow::Result<Range> {

@@ -59,6 +59,7 @@ mod prepare;
 mod prices;
 mod queries;
 pub(crate) mod range;
+mod recent;
 mod refusal;
 mod report;
 mod report_job;

@@ -61,6 +61,7 @@ impl Console {
             block_in_place(|| {
                 totals::stored(segment)?;
                 inventory::groups(segment)?;
+                super::recent::newest_uses(segment)?;
                 numbering::prepare(segment)?;
                 for key_column in KeyColumn::ALL {
                     segment.filter(key_column)?;

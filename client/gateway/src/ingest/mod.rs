@@ -10,7 +10,6 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
-use base64::Engine as _;
 use bytes::Bytes;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_records::model_identity::ModelIdentity;

@@ -75,6 +75,7 @@ fn media_type_or_default(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::indexing_slicing, reason = "test")]
     use super::*;
 
     #[test]

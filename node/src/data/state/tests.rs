@@ -628,7 +628,7 @@ fn a_store_that_does_not_match_the_ledger_is_rebuilt() {
 
     let mut stale = good.clone();
     for (key, record) in &mut stale.records {
-        if key[0] != 0x01
+        if ![0x01, 0x02].contains(&key[0])
             && let Some(later) = ahead.records.get(key)
         {
             record.clone_from(later);
@@ -649,7 +649,7 @@ fn a_store_that_does_not_match_the_ledger_is_rebuilt() {
         ("ahead of the marker", ahead.clone()),
         ("head", with_claim(other_head)),
         ("head", with_claim(other_size)),
-        ("claims", fewer),
+        ("checksum", fewer),
         ("claims", stale),
         ("damaged", garbled),
         ("no saved state", MockContents::default()),

@@ -408,3 +408,30 @@ fn the_preview_asks_for_a_run_of_the_backups_until_the_first_removal() {
         assert!(!switch().contains(result::RUN_BACKUPS));
     });
 }
+
+#[test]
+fn the_schedule_removes_once_a_week_and_a_person_at_once() {
+    with_ledger(async |ledger| {
+        ledger.allow_expiry(&trials(0, 0));
+        let replica = ledger.replica().await;
+        let add = |id| {
+            ledger.add(json!({"id": id, "category": "trial", "model": "m", "prediction": "no"}))
+        };
+
+        for (id, days, removed) in [("a", 0, 1), ("b", 1, 0), ("c", 6, 2), ("d", 1, 0)] {
+            ledger.advance(DAY * days);
+            add(id);
+            ledger.seal();
+            replica.refresh().await.unwrap();
+            let outcome = Box::pin(run::expire_on_schedule(&replica, &ledger))
+                .await
+                .unwrap();
+            assert_eq!(
+                (outcome.declared.cases, outcome.removed.cases),
+                (1, removed),
+                "{id}"
+            );
+        }
+        assert_contains(&ledger.expire(&replica).await, "Removed 1 case");
+    });
+}

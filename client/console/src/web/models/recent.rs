@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use tokio::task::block_in_place;
 
 use crate::sql::Tables;
+use crate::web::recent::Recent;
 
 /// The newest uses that a reference is derived from.
 const USES_MAX: usize = 5_000;
@@ -77,10 +78,20 @@ impl KnownValues {
 }
 
 /// Returns a query for a column of the version's newest uses, and its parameters.
-fn newest_uses(column: &str, model: &Model) -> (String, Vec<(String, String)>) {
+fn newest_uses(
+    tables: &Tables,
+    column: &str,
+    model: &Model,
+) -> anyhow::Result<(String, Vec<(String, String)>)> {
+    let may_be_use = |[kind, name, version]: [&str; 3]| {
+        ["decision", "inference"].contains(&kind)
+            && name.starts_with(&model.name)
+            && [name, version].contains(&model.version.as_str())
+    };
+    let within = Recent::with(&tables.snapshot, may_be_use)?.condition;
     let sql = format!(
         "SELECT {column} FROM entries
-         WHERE model IN ($name, $name || '-' || $version) AND COALESCE(model_version, model) = $version
+         WHERE {within} AND model IN ($name, $name || '-' || $version) AND COALESCE(model_version, model) = $version
            AND kind IN ('decision', 'inference') AND NOT retracted(seq) AND NOT is_copy(seq)
          ORDER BY seq DESC LIMIT {USES_MAX}"
     );
@@ -88,7 +99,7 @@ fn newest_uses(column: &str, model: &Model) -> (String, Vec<(String, String)>) {
         ("name".to_owned(), model.name.clone()),
         ("version".to_owned(), model.version.clone()),
     ];
-    (sql, params)
+    Ok((sql, params))
 }
 
 /// Returns the entries of each of the newest cases.
@@ -100,7 +111,7 @@ pub(super) async fn cases(tables: &Tables, model: &Model) -> anyhow::Result<Vec<
         }
         Ok(())
     };
-    let (sql, params) = newest_uses("decision", model);
+    let (sql, params) = newest_uses(tables, "decision", model)?;
     tables.each_row(&sql, params, add).await?;
 
     let snapshot = &tables.snapshot;
@@ -126,7 +137,7 @@ pub(super) async fn reference(tables: &Tables, model: &Model) -> anyhow::Result<
                 .extend(value.map(|value| value_text(value).into_owned()));
         }
     };
-    let (sql, params) = newest_uses("line", model);
+    let (sql, params) = newest_uses(tables, "line", model)?;
     tables.each_entry(&sql, params, add).await?;
 
     let mut bins = Vec::new();

@@ -27,6 +27,7 @@ use crate::web::form::Fields;
 use crate::web::frame::{Frame, url};
 use crate::web::listing::{Listing, ROWS_COMPACT, badge};
 use crate::web::people::{Member, members};
+use crate::web::recent::{Recent, newest_of_each_model};
 use crate::web::session::User;
 use crate::web::submission::{HiddenFields, Outcome, OutcomeParams};
 use crate::web::unit::display_name;
@@ -37,7 +38,7 @@ use crate::web::view::View;
 const GATEWAY: &str = "gateway";
 
 const VERSIONS_SQL: &str = "SELECT model_version, MAX(seq) FROM entries
-    WHERE model IN ($name, as_stored($name)) AND model_version IS NOT NULL AND kind IN ('decision', 'inference', 'model')
+    WHERE WITHIN AND model IN ($name, as_stored($name)) AND model_version IS NOT NULL AND kind IN ('decision', 'inference', 'model')
     GROUP BY model_version ORDER BY 2 DESC LIMIT 50";
 
 const HISTORY_SQL: &str =
@@ -47,7 +48,7 @@ const HISTORY_SQL: &str =
 const RESULTS_SQL: &str = "
     SELECT category, MIN(prediction) AS result, COUNT(*) AS decisions,
       COUNT(*) * 1.0 / SUM(COUNT(*)) OVER (PARTITION BY category) AS share
-    FROM decisions WHERE model IN ($name, as_stored($name)) AND COALESCE(model_version, '') IN ($version, as_stored($version))
+    FROM decisions WHERE WITHIN AND model IN ($name, as_stored($name)) AND COALESCE(model_version, '') IN ($version, as_stored($version))
     GROUP BY category, label(prediction) ORDER BY category, decisions DESC, result";
 
 #[derive(Template)]
@@ -188,7 +189,8 @@ async fn versions(tables: &Tables, name: &str) -> anyhow::Result<Vec<String>> {
         versions.extend(version.map(str::to_owned));
         Ok(())
     };
-    tables.each_row(VERSIONS_SQL, params, add).await?;
+    let sql = VERSIONS_SQL.replace("WITHIN", &newest_of_each_model(&tables.snapshot)?);
+    tables.each_row(&sql, params, add).await?;
     Ok(versions)
 }
 
@@ -206,8 +208,19 @@ async fn tables(view: &View, name: &str, version: &str) -> anyhow::Result<Vec<Ta
     let params = params.map(|(name, value)| (name.to_owned(), value.to_owned()));
 
     let mut tables = Vec::new();
+    let is_spelling =
+        |stored: &str, typed: &str| stored == typed || stored == names::name(typed);
+    let recent = Recent::with(&view.snapshot, |[kind, model, used]| {
+        kind == "decision" && is_spelling(model, name) && is_spelling(used, version)
+    })?;
+    let results = RESULTS_SQL.replace("WITHIN", &recent.condition);
+    let title = if recent.is_all {
+        "Results of its decisions"
+    } else {
+        "Results of its newest decisions"
+    };
     for (id, title, sql) in [
-        ("results", "Results of its decisions", RESULTS_SQL),
+        ("results", title, results.as_str()),
         ("history", "History", HISTORY_SQL),
     ] {
         let listing = Listing {

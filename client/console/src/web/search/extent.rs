@@ -8,6 +8,7 @@ use candor_records::names;
 use crate::replica::Snapshot;
 use crate::replica::filter::{Filter, KeyColumn};
 use crate::sql::seq_condition;
+use crate::web::recent::RECENT_ENTRIES;
 
 /// The newest files of one value that are read. An API key or a long case can be in all of them.
 const FILES_MAX: usize = 4;
@@ -34,7 +35,7 @@ impl Extent {
         ids: &IdQuery,
         fingerprint: &str,
     ) -> anyhow::Result<Self> {
-        if snapshot.segments.len() < FILES_MAX {
+        if snapshot.tail.seqs.end - snapshot.first.0 <= RECENT_ENTRIES {
             return Ok(Self::all());
         }
 

@@ -10,6 +10,7 @@ use crate::reports::candidates::CandidateReader;
 use crate::retention::DAY_MICROS;
 use crate::sql::{Tables, number};
 use crate::web::frame::{Frame, url};
+use crate::web::recent::Recent;
 
 /// The number of candidates in one form.
 const LISTED_MAX: usize = 200;
@@ -20,9 +21,9 @@ const RECENT_DAYS: u64 = 30;
 const UNNAMED_SQL: &str = "
     SELECT COUNT(*) AS calls, COUNT(*) - COUNT(n.decision) AS unnamed FROM calls AS c
     LEFT JOIN (
-        SELECT DISTINCT decision FROM entries WHERE person IS NOT NULL AND time >= CAST($since AS TIMESTAMPTZ)
+        SELECT DISTINCT decision FROM entries WHERE WITHIN AND person IS NOT NULL AND time >= CAST($since AS TIMESTAMPTZ)
     ) AS n ON n.decision = c.decision
-    WHERE c.time >= CAST($since AS TIMESTAMPTZ)";
+    WHERE WITHIN AND c.time >= CAST($since AS TIMESTAMPTZ)";
 
 pub(super) struct CandidateRow {
     pub(super) candidate: Candidate,
@@ -61,16 +62,28 @@ pub(super) async fn rows(
 pub(super) async fn unnamed_share(tables: &Tables) -> anyhow::Result<Option<String>> {
     let since = Micros(now().0.saturating_sub(RECENT_DAYS * DAY_MICROS));
     let params = vec![("since".to_owned(), since.to_string())];
-    let counts = tables.query(UNNAMED_SQL, params, None).await?;
+    let recent = Recent::with(&tables.snapshot, |[kind, ..]| !kind.is_empty())?;
+    let counts = tables
+        .query(
+            &UNNAMED_SQL.replace("WITHIN", &recent.condition),
+            params,
+            None,
+        )
+        .await?;
     let calls = number(&counts, "calls")?.unwrap_or(0).unsigned_abs();
     let unnamed = number(&counts, "unnamed")?.unwrap_or(0).unsigned_abs();
     if unnamed == 0 {
         return Ok(None);
     }
 
+    let when = if recent.is_all {
+        format!("In the last {RECENT_DAYS} days")
+    } else {
+        "Most recently".to_owned()
+    };
     let percent = (100 * unnamed).div_ceil(calls);
     Ok(Some(format!(
-        "In the last {RECENT_DAYS} days, {} of {} ({percent}%) named nobody.",
+        "{when}, {} of {} ({percent}%) named nobody.",
         format_thousands(unnamed),
         pluralize(calls, "model call")
     )))

@@ -24,6 +24,7 @@ use crate::retention::minimums::Minimums;
 use crate::retention::{DAY_MICROS, Rules, schedule};
 use crate::sql::{Tables, number};
 use crate::web::error::{PageResult, render};
+use crate::web::recent::newest_of_each_model;
 use crate::web::session::User;
 use crate::web::status::{Check, ChecklistItem, Status};
 use crate::web::unit::format_time;
@@ -43,7 +44,7 @@ const NAMED_MAX: usize = 10;
 /// Selects the model versions that made decisions, each with its latest approval.
 const MANDATES_SQL: &str = "
     SELECT as_typed(u.model), as_typed(u.model_version), a.actor, a.seq, a.mandate
-    FROM (SELECT DISTINCT model, model_version FROM decisions) AS u
+    FROM (SELECT DISTINCT model, model_version FROM decisions WHERE WITHIN) AS u
     LEFT JOIN (
       SELECT model, model_version, actor, seq, field(line, 'mandate') AS mandate,
         ROW_NUMBER() OVER (PARTITION BY model, model_version ORDER BY seq DESC) AS place
@@ -307,10 +308,18 @@ async fn check_tenant_key(console: &Console) -> anyhow::Result<Check> {
         return Ok((Status::Failed, text));
     }
 
-    let tables = console.view().await?.tables;
-    let sql = "SELECT COUNT(*) AS records FROM entries WHERE person NOT LIKE 'hmac-%'";
-    let unkeyed = number(&tables.query(sql, Vec::new(), None).await?, "records")?;
-    if let Some(unkeyed @ 1..) = unkeyed {
+    let mut unkeyed = 0;
+    for part in console.replica.snapshot()?.parts() {
+        unkeyed += part.derive("unkeyed", &(), || {
+            let rows = part.read_with_retracted(&["person"])?;
+            Ok(rows
+                .texts("person")
+                .values()
+                .filter(|person| !person.starts_with("hmac-"))
+                .count())
+        })?;
+    }
+    if unkeyed > 0 {
         let text = format!("Records that name a person without the tenant key: {unkeyed}.");
         return Ok((Status::Attention, text));
     }
@@ -435,7 +444,13 @@ async fn check_mandates(tables: &Tables, judge: &Judge) -> anyhow::Result<Check>
         }
         Ok(())
     };
-    tables.each_row(MANDATES_SQL, Vec::new(), add).await?;
+    tables
+        .each_row(
+            &MANDATES_SQL.replace("WITHIN", &newest_of_each_model(&tables.snapshot)?),
+            Vec::new(),
+            add,
+        )
+        .await?;
 
     let total = pluralize(versions, "model version");
     Ok(match without_mandate.len() {

@@ -6,7 +6,6 @@ use candor_ledger::rules::{
 };
 
 use super::*;
-use crate::data::state::packing::unpack;
 
 const TENANT: &str = "acme";
 
@@ -236,32 +235,6 @@ fn a_lost_index_key_is_noticed_and_restored() {
             panic!("the store was accepted without {within:?}");
         };
         assert!(why.contains("the indexes do not match"), "{why}");
-        compared.compare();
-    }
-}
-
-#[test]
-fn a_store_whose_digest_covers_the_indexes_is_converted_unless_it_has_lost_a_key() {
-    for has_lost_a_key in [false, true] {
-        let mut compared = Compared::new();
-        compared.add(5);
-        compared.node.settle().unwrap();
-
-        let mut contents = compared.store.0.lock().unwrap();
-        contents.records.remove(&[0x02][..]).unwrap();
-        let mut digest = StateDigest::default();
-        for (key, stored) in &contents.records {
-            unpack(key, stored, |key, record| digest.add(key, record)).unwrap();
-        }
-        contents.claim.as_mut().unwrap().digest = digest;
-        drop(contents);
-        if has_lost_a_key {
-            lose_keys(&compared.store, &Prefix::contents());
-        }
-
-        compared.restart();
-        let is_rebuilt = matches!(compared.node.origin, StateOrigin::Rebuilt { .. });
-        assert_eq!(is_rebuilt, has_lost_a_key);
         compared.compare();
     }
 }

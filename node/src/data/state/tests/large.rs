@@ -134,8 +134,8 @@ fn index_keys_of_one_name_are_stored_as_lists_and_read_from_any_position() {
         node.settle().unwrap();
     }
 
-    // Six lists for each of three names, and the checksum.
-    assert_eq!(mock.0.lock().unwrap().records.len(), 3 * 6 + 1);
+    // Six lists for each of three names and four spans of time, and the checksum.
+    assert_eq!(mock.0.lock().unwrap().records.len(), 7 * 6 + 1);
 
     // These limits make startup compare the digest.
     let mut node = Node::open(&disk, Box::new(mock), 0);
