@@ -126,7 +126,7 @@ class Site:
             return 0, ""
 
     def ingest(self, size: int = 10) -> int:
-        record = {"decision": uuid.uuid4().hex, "model": "m", "prompt": "x" * size}
+        record = {"decision": uuid.uuid4().hex, "model": "m", "prompt": os.urandom(size // 2).hex()}
         body = json.dumps(record).encode()
         return self.request(f"{GATEWAY}/v1/ingest/records", "applications/app.token", body)[0]
 

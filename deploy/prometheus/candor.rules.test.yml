@@ -225,7 +225,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: candor}
             exp_annotations:
-              summary: The backup has not been verified in full for nine days, or ever
+              summary: The backup has not been verified for nine days, or ever
               description: "Run `candor backup create` with `--verify-every 7d`: docs/operate/backup.md."
       - alertname: CandorBackupNotRehearsed
         eval_time: 4h

@@ -421,7 +421,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: The backup has not been verified in full for nine days, or ever
+          summary: The backup has not been verified for nine days, or ever
           description: "Run `candor backup create` with `--verify-every 7d`: docs/operate/backup.md."
 
       - alert: CandorBackupNotRehearsed

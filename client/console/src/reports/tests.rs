@@ -297,7 +297,8 @@ fn a_period_has_its_cases_and_its_strays_from_every_segment() {
             category: Some("loan".to_owned()),
             ..CaseFilter::default()
         };
-        let events = PeriodEvents { has_case_file: false,
+        let events = PeriodEvents {
+            has_case_file: false,
             client: &ledger.client,
             snapshot: &snapshot,
             judge: &Judge::load(&snapshot, ledger.folder()).unwrap(),

@@ -34,6 +34,8 @@ struct Routine {
     verb: &'static str,
     last_done: Option<Micros>,
     age_max: Duration,
+    /// What follows the message if it was done in time.
+    remark: &'static str,
     status_if_overdue: Status,
     action: &'static str,
 }
@@ -87,6 +89,7 @@ pub(super) async fn check(
             verb: "updated",
             last_done: times.created,
             age_max: installation.options.backup_within,
+            remark: "",
             status_if_overdue: Status::Failed,
             action: CREATE,
         },
@@ -94,13 +97,15 @@ pub(super) async fn check(
             verb: "verified on schedule",
             last_done: times.verified,
             age_max: VERIFIED_WITHIN,
+            remark: " (only a part, if it exceeds 64 MiB)",
             status_if_overdue: Status::Warning,
             action: "run `candor backup create` with `--verify-every 7d`: docs/operate/backup.md",
         },
         Routine {
-            verb: "read back on trial",
+            verb: "restored on trial",
             last_done: times.rehearsed,
             age_max: REHEARSED_WITHIN,
+            remark: " (only a part, if it exceeds 64 MiB)",
             status_if_overdue: Status::Warning,
             action: "run `candor backup create` with `--rehearse-every 30d`: docs/operate/backup.md",
         },
@@ -117,6 +122,7 @@ pub(super) fn check_continuous(installation: &Installation<'_>, name: &str) -> F
         verb: "reported as current",
         last_done: reported_times(installation).created,
         age_max: CONTINUOUS_WITHIN,
+        remark: "",
         status_if_overdue: Status::Failed,
         action: "check that the anchor runs; its log names the cause",
     };
@@ -138,7 +144,7 @@ impl Routine {
         } else if age(time) > self.age_max {
             Check::Backup.problem(self.status_if_overdue, message, self.action)
         } else {
-            Check::Backup.ok(message)
+            Check::Backup.ok(message + self.remark)
         }
     }
 }

@@ -43,7 +43,10 @@ async fn a_search_costs_an_entry_for_a_thousand_records_and_a_day_fetches_only_i
     let find = |flags: &str| -> Value {
         serde_json::from_str(&run(root, &format!("record find --output json {flags}"))).unwrap()
     };
-    assert_eq!(find("--phrase teapot --model risk")["searched"]["records"], 1_100);
+    assert_eq!(
+        find("--phrase teapot --model risk")["searched"]["records"],
+        1_100
+    );
     assert_eq!(
         find("--kind content_search")["entries"]
             .as_array()

@@ -208,8 +208,7 @@ async fn tables(view: &View, name: &str, version: &str) -> anyhow::Result<Vec<Ta
     let params = params.map(|(name, value)| (name.to_owned(), value.to_owned()));
 
     let mut tables = Vec::new();
-    let is_spelling =
-        |stored: &str, typed: &str| stored == typed || stored == names::name(typed);
+    let is_spelling = |stored: &str, typed: &str| stored == typed || stored == names::name(typed);
     let recent = Recent::with(&view.snapshot, |[kind, model, used]| {
         kind == "decision" && is_spelling(model, name) && is_spelling(used, version)
     })?;
