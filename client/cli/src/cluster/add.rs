@@ -108,7 +108,8 @@ pub(super) async fn join(cluster: &Cluster, address: &str) -> anyhow::Result<Joi
     let mut seq = leader.add_node(node.clone()).await?;
     eprintln!("added node {node_id} as a learner; waiting for it to catch up");
 
-    let deadline = Instant::now() + cluster.timeout;
+    let mut deadline = Instant::now() + cluster.timeout;
+    let mut most_fetched = 0;
     let mut last_report = Instant::now();
     let voters = loop {
         // Its entry may wait until it has caught up. The promotion reports any lasting error.
@@ -121,7 +122,12 @@ pub(super) async fn join(cluster: &Cluster, address: &str) -> anyhow::Result<Joi
             Err(error) if may_promote_later(&error) && Instant::now() < deadline => {
                 if last_report.elapsed() >= REPORT_EVERY {
                     last_report = Instant::now();
-                    report_progress(&leader, &joining).await;
+                    // A used ledger takes as long as it takes, so the timeout counts only a standstill.
+                    let fetched = report_progress(&leader, &joining).await;
+                    if fetched > most_fetched {
+                        most_fetched = fetched;
+                        deadline = Instant::now() + cluster.timeout;
+                    }
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -164,15 +170,17 @@ async fn wait_for_checkpoint(cluster: &Cluster) -> anyhow::Result<Operator> {
     }
 }
 
-async fn report_progress(leader: &Operator, joining: &Operator) {
+/// Returns the bytes of a snapshot that the node has fetched.
+async fn report_progress(leader: &Operator, joining: &Operator) -> u64 {
     let (Ok(leader), Ok(joining)) = (leader.status().await, joining.status().await) else {
-        return;
+        return 0;
     };
 
-    let fetched = joining.catch_up.map_or(0, |catch_up| catch_up.entries_done);
-    let done = joining.ledger_size.max(fetched);
+    let fetched = joining.catch_up.unwrap_or_default();
+    let done = joining.ledger_size.max(fetched.entries_done);
     let total = leader.ledger_size;
     eprintln!("catching up: {} of {} entries", Count(done), Count(total));
+    fetched.bytes
 }
 
 /// Returns the genesis body that the members agree on, and its digest. It binds the new node to
