@@ -1,6 +1,6 @@
 //! The coloured paragraph with which a report on a period or a case opens.
 
-use candor_records::mandate::{Question, Rating};
+use candor_records::mandate::Rating;
 use candor_records::view::Revision;
 
 use super::exceptions::is_failed_test;
@@ -77,16 +77,8 @@ fn describe_cases(selection: &Selection<'_>) -> String {
     let kept = selection.count(Rating::Yes);
 
     let sentence = if violations.all > 0 {
-        let approval = selection.figures.question(Question::Approved);
-        let lack_approval =
-            approval.is_some_and(|question| question.violations.all == violations.all);
-        let breach = if lack_approval && selection.bundle.revision() >= Revision::V4 {
-            "used a model without a valid approval".to_owned()
-        } else {
-            format!("broke {TERMS}")
-        };
         format!(
-            "{} of {cases} {breach}. Still open: {}.",
+            "{} of {cases} broke {TERMS}. Still open: {}.",
             number(violations.all),
             number(violations.open)
         )
