@@ -120,8 +120,9 @@ fn index_keys_of_one_name_are_stored_as_lists_and_read_from_any_position() {
     let disk = SimDisk::new();
     let mock = MockStore::default();
     let mut node = open_large(&disk, mock.clone(), 0);
+    // The positions are invented, so they must not share a list with the later entries of `acme`.
     let key = |seq: u64| Key::Indexed {
-        tenant: "acme".to_owned(),
+        tenant: "lists".to_owned(),
         by: Index::Kind,
         name: "decision".to_owned(),
         seq: Seq(seq),
@@ -129,7 +130,7 @@ fn index_keys_of_one_name_are_stored_as_lists_and_read_from_any_position() {
     let oldest_first: Vec<Key> = (0..1_200).map(|at| key(at * at)).collect();
     for flushed in [0..600, 600..1_200] {
         for at in flushed {
-            index_record(&node.shared, "acme", "decision", Seq(at * at));
+            index_record(&node.shared, "lists", "decision", Seq(at * at));
         }
         node.settle().unwrap();
     }
@@ -140,7 +141,7 @@ fn index_keys_of_one_name_are_stored_as_lists_and_read_from_any_position() {
     // These limits make startup compare the digest.
     let mut node = Node::open(&disk, Box::new(mock), 0);
     assert!(matches!(node.origin, StateOrigin::Loaded { .. }));
-    let within = Prefix::indexed("acme", Index::Kind, "decision");
+    let within = Prefix::indexed("lists", Index::Kind, "decision");
     for (at, after) in oldest_first.iter().enumerate() {
         let state = node.shared.read();
         let older: Vec<Key> = oldest_first[..at].iter().rev().take(5).cloned().collect();
