@@ -415,7 +415,7 @@ fn the_schedule_removes_once_a_week_and_a_person_at_once() {
         ledger.allow_expiry(&trials(0, 0));
         let replica = ledger.replica().await;
         let add = |id| {
-            ledger.add(json!({"id": id, "category": "trial", "model": "m", "prediction": "no"}))
+            ledger.add(json!({"id": id, "category": "trial", "model": "m", "prediction": "no"}));
         };
 
         for (id, days, removed) in [("a", 0, 1), ("b", 1, 0), ("c", 6, 2), ("d", 1, 0)] {
