@@ -10,7 +10,9 @@ use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_proto::audit_v1 as wire;
 use candor_proto::audit_v1::get_receipt_request::Entry as EntrySelector;
+use candor_proto::header;
 use candor_proto::{ErrorCode, timestamp};
+use tonic::metadata::MetadataValue;
 
 use crate::client::Client;
 use crate::error::{Error, VerificationError};
@@ -103,12 +105,16 @@ impl Client {
     }
 
     /// Returns a subject's entries from `oldest` on, newest first, in time linear in their number.
+    /// It causes no checkpoint, because a gateway asks for each turn of a conversation.
     pub(crate) async fn entries_since(
         &self,
         subject: &Subject,
         oldest: Seq,
     ) -> Result<Vec<Entry>, Error> {
-        let reader = self.read_back_to(subject, oldest).await?;
+        let mut reader = LifecycleReader::new(self.tenant(), subject.clone());
+        reader.wants_seal = false;
+        self.read_back_to(&mut reader, subject, oldest).await?;
+
         let events = reader.into_entries_since(oldest).into_iter();
         Ok(events.map(|event| event.entry).collect())
     }
@@ -119,7 +125,9 @@ impl Client {
             return self.lifecycle(trail.subject).await;
         };
 
-        let reader = self.read_back_to(&trail.subject, last.entry.seq).await?;
+        let mut reader = LifecycleReader::new(self.tenant(), trail.subject.clone());
+        self.read_back_to(&mut reader, &trail.subject, last.entry.seq)
+            .await?;
         let checkpoint = reader.checkpoint().cloned();
         let newer = reader.into_entries_since(last.entry.seq);
 
@@ -134,16 +142,18 @@ impl Client {
         Ok(trail)
     }
 
-    async fn read_back_to(&self, subject: &Subject, oldest: Seq) -> Result<LifecycleReader, Error> {
-        let mut reader = LifecycleReader::new(self.tenant(), subject.clone());
+    async fn read_back_to(
+        &self,
+        reader: &mut LifecycleReader,
+        subject: &Subject,
+        oldest: Seq,
+    ) -> Result<(), Error> {
         let mut page_token = String::new();
         let mut page_size = SHORT_PAGE_SIZE;
         loop {
-            page_token = self
-                .page(&mut reader, &page_token, page_size, subject)
-                .await?;
+            page_token = self.page(reader, &page_token, page_size, subject).await?;
             if page_token.is_empty() || reader.has_reached(oldest) {
-                return Ok(reader);
+                return Ok(());
             }
             page_size = PAGE_SIZE.min(page_size * 4);
         }
@@ -530,12 +540,17 @@ impl Client {
         let send = |channel: NodeChannel, _| {
             // Later pages are verified against the first page's checkpoint.
             let channel = channel.announcing(reader.checkpoint());
-            let request = channel.request(wire::ListLifecycleRequest {
+            let mut request = channel.request(wire::ListLifecycleRequest {
                 subject: subject.to_string(),
                 page_size,
                 page_token: page_token.to_owned(),
                 known_size: channel.known_size(),
             });
+            if !reader.wants_seal {
+                request
+                    .metadata_mut()
+                    .insert(header::UNSEALED, MetadataValue::from_static("1"));
+            }
             async move { channel.audit().list_lifecycle(request).await }
         };
 

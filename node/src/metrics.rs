@@ -101,9 +101,9 @@ metrics! {
     backup_created: Gauge, "backup_created_timestamp_seconds",
         "When the backup was last updated, or 0 if no backup has reported to this process";
     backup_verified: Gauge, "backup_verified_timestamp_seconds",
-        "When the backup was last verified in full, or 0 if that was not reported";
+        "When the backup, or a share of a large one, was last verified, or 0 if that was not reported";
     backup_rehearsed: Gauge, "backup_rehearsed_timestamp_seconds",
-        "When the backup was last restored on trial, or 0 if that was not reported";
+        "When the backup was last restored on trial, or a share of a large one was verified instead, or 0 if that was not reported";
     /// Labelled with `tenant`, like the next two.
     tenant_entries: GaugeByTenant, "tenant_entries", "Entries of a tenant, once the node counts usage";
     tenant_used: GaugeByTenant, "tenant_used_bytes",

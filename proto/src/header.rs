@@ -34,6 +34,11 @@ pub const AFTER: &str = "candor-after-bin";
 /// entry as its `entry`. Without it, the item is the leaf hash.
 pub const STUBS: &str = "candor-stubs";
 
+/// Request header of `ListLifecycle`: the caller needs no checkpoint for the newest entries, so none
+/// is signed for it.
+#[doc(hidden)]
+pub const UNSEALED: &str = "candor-unsealed";
+
 /// Encodes the value of [`KNOWN_WRITES`].
 pub fn known_writes(seqs: impl Iterator<Item = u64>) -> Vec<u8> {
     seqs.flat_map(u64::to_be_bytes).collect()

@@ -31,6 +31,8 @@ pub(crate) struct LifecycleReader {
     entries: Vec<TrailEntry>,
     /// The checkpoint for all proofs, taken from the first page.
     checkpoint: Option<Arc<VerifiedCheckpoint>>,
+    /// Whether the node is to get the newest entry sealed first.
+    pub(crate) wants_seal: bool,
 }
 
 impl LifecycleReader {
@@ -40,6 +42,7 @@ impl LifecycleReader {
             subject,
             entries: Vec::new(),
             checkpoint: None,
+            wants_seal: true,
         }
     }
 

@@ -165,6 +165,16 @@ impl<E: Env> Api<E> {
         call: &Call,
         request: ListLifecycleRequest,
     ) -> Result<ListLifecycleResponse, ApiError> {
+        let wants_seal = true;
+        self.lifecycle_page(call, request, wants_seal).await
+    }
+
+    async fn lifecycle_page(
+        &self,
+        call: &Call,
+        request: ListLifecycleRequest,
+        wants_seal: bool,
+    ) -> Result<ListLifecycleResponse, ApiError> {
         let (tenant, subject) = tenant_and_subject(&call.principal, &request.subject);
         let subject = convert::subject(subject, "subject")?;
         let tenant = match subject {
@@ -185,7 +195,9 @@ impl<E: Env> Api<E> {
                 let newest = rules::lifecycle(&*self.ledger.state.read(), tenant, &subject)?
                     .ok_or_else(no_entries)?
                     .last;
-                self.seal_for_reader(Some(newest), call.deadline).await;
+                if wants_seal {
+                    self.seal_for_reader(Some(newest), call.deadline).await;
+                }
                 (self.choose_base(known, &[newest], None)?, Some(newest))
             }
             token => {
@@ -504,14 +516,25 @@ methods! {
     attest(AttestRequest) -> AttestResponse;
     get_entry(GetEntryRequest) -> GetEntryResponse;
     get_receipt(GetReceiptRequest) -> GetReceiptResponse;
-    list_lifecycle(ListLifecycleRequest) -> ListLifecycleResponse;
     resolve_fingerprint(ResolveFingerprintRequest) -> ResolveFingerprintResponse;
     get_checkpoint(GetCheckpointRequest) -> GetCheckpointResponse;
     get_consistency(GetConsistencyRequest) -> GetConsistencyResponse;
     list_entries(ListEntriesRequest) -> ListEntriesResponse;
     list_checkpoints(ListCheckpointsRequest) -> ListCheckpointsResponse;
     get_values(GetValuesRequest) -> GetValuesResponse;
-    [list_range] {
+    [list_lifecycle, list_range] {
+        async fn list_lifecycle(
+            &self,
+            request: Request<ListLifecycleRequest>,
+        ) -> Result<Response<ListLifecycleResponse>, Status> {
+            let wants_seal = !request.metadata().contains_key(header::UNSEALED);
+            let method = "/candor.audit.v1.AuditService/list_lifecycle";
+            self.handle(request, method, async move |api, call, message| {
+                api.lifecycle_page(call, message, wants_seal).await
+            })
+            .await
+        }
+
         async fn list_range(
             &self,
             request: Request<ListRangeRequest>,

@@ -71,7 +71,10 @@ impl Growth {
 /// Checks the volumes of the nodes, or of a directory and its backup. Services report their own.
 pub(super) async fn check(installation: &Installation<'_>) -> anyhow::Result<Vec<Finding>> {
     let Some(growth) = installation.growth().await else {
-        return Ok(Vec::new());
+        return Ok(vec![Check::Disk.skipped(
+            "the days that each volume has left are unknown, because the entries cannot be read",
+            "run this with the operator's configuration, while the nodes are up",
+        )]);
     };
     if let Some(directory) = installation.directory {
         return check_directory(directory, growth);

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use candor_services::secrets::fill_random;
 use candor_storage::volume::free_bytes;
 
 const FILE: &str = "ballast";
@@ -18,7 +19,10 @@ pub(super) fn adjust() -> anyhow::Result<()> {
     if exists && free < BYTES.into() {
         fs::remove_file(FILE)?;
     } else if !exists && free > CREATED_ABOVE_BYTES {
-        candor_storage::file::replace(Path::new(FILE), vec![0xff; BYTES.try_into()?])?;
+        // A file system that compresses would give a pattern no space.
+        let mut bytes = vec![0; BYTES.try_into()?];
+        fill_random(&mut bytes);
+        candor_storage::file::replace(Path::new(FILE), bytes)?;
     }
     Ok(())
 }
