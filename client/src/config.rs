@@ -48,8 +48,8 @@ pub enum ConfigError {
     },
     /// No configuration was found.
     #[error(
-        "no client configuration found: pass `--config`, set `${CONFIG_VARIABLE}`, or run \
-             `candor dev`, which writes `{DEV_CONFIG}`"
+        "no client configuration found: name a ledger's directory or a `client.toml` in \
+         `--config` or `${CONFIG_VARIABLE}`. `candor serve` creates a ledger, and `candor dev` a demo"
     )]
     NotFound,
     /// A file cannot be read.
@@ -135,7 +135,7 @@ struct ConfigFile {
     endpoints: Vec<String>,
     /// The tenant that the client acts for. Responses about any other tenant are rejected.
     tenant: String,
-    /// The address of the index service of `candor anchor`, `http://host:port` or
+    /// The address of the index service of `candor ops anchor`, `http://host:port` or
     /// `https://host:port`. Needed only for proofs of completeness. The token is sent there too.
     index: Option<String>,
     /// The log's origin. Needed only if the trust policy has keys for several logs.
@@ -153,7 +153,7 @@ struct ConfigFile {
     /// is or in base64. A wrapped file may have any mode.
     tenant_key_unwrap_command: Option<Vec<String>>,
     /// The program and arguments that wrap a key ring, which they read in base64. Needed only by the
-    /// `candor keys tenant` commands that change a wrapped ring.
+    /// `candor ops keys tenant` commands that change a wrapped ring.
     tenant_key_wrap_command: Option<Vec<String>>,
     /// The time in milliseconds after which those programs are killed. Default: 30000.
     tenant_key_command_timeout_ms: Option<u64>,

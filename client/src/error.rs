@@ -89,7 +89,7 @@ pub enum Error {
     /// Witnesses did not cosign an entry within the time that the caller allowed.
     #[error(
         "entry {seq} is not witnessed after {waited:?} (witnesses cover {witnessed} entries): \
-             check that `candor anchor` runs and reaches them"
+             check that `candor ops anchor` runs and reaches them"
     )]
     NotWitnessed {
         /// The entry that has to be covered.

@@ -119,6 +119,8 @@ pub use index::{IndexProofs, wire as index_wire};
 pub use local::LocalLedger;
 #[doc(hidden)]
 pub use local::directory::{DirectoryLock, LedgerDirectory, LockFile};
+#[doc(hidden)]
+pub use local::owner;
 pub use operator::Operator;
 pub use proof::checkpoint::{AsOf, VerifiedCheckpoint};
 pub use proof::misbehaviour::{ContradictingEntry, Misbehaviour};

@@ -139,7 +139,7 @@ tests:
           - exp_labels: {severity: critical, job: candor-anchor, instance: daily}
             exp_annotations:
               summary: Today's anchor has not been written, and every audit reports a missing day
-              description: "Read the log of `candor anchor`, and repair the bucket or directory before midnight UTC."
+              description: "Read the log of `candor ops anchor`, and repair the bucket or directory before midnight UTC."
 
   - name: a time in the future silences neither the daily anchor's alert nor the backup's
     interval: 1m
@@ -154,7 +154,7 @@ tests:
           - exp_labels: {severity: critical, job: candor-anchor, instance: daily}
             exp_annotations:
               summary: Today's anchor has not been written, and every audit reports a missing day
-              description: "Read the log of `candor anchor`, and repair the bucket or directory before midnight UTC."
+              description: "Read the log of `candor ops anchor`, and repair the bucket or directory before midnight UTC."
       - alertname: CandorBackupMissing
         eval_time: 10m
         exp_alerts:
@@ -326,7 +326,7 @@ tests:
           - exp_labels: {severity: critical, webhook: down}
             exp_annotations:
               summary: The webhook down has not taken a finding for 15 minutes
-              description: "Run `candor-console alerts test`, which prints the error. No message is lost meanwhile."
+              description: "Run `candor findings test`, which prints the error. No message is lost meanwhile."
       - alertname: CandorFindingsStale
         eval_time: 50m
         exp_alerts:

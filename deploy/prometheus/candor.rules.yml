@@ -253,7 +253,7 @@ groups:
           summary: "{{ $labels.instance }} cannot use its new configuration, and would not start with it"
           description: "Its log says what is wrong with the file."
 
-  # Scrape `candor anchor` as job "candor-anchor", also where it only makes the backup.
+  # Scrape `candor ops anchor` as job "candor-anchor", also where it only makes the backup.
   - name: candor-anchor
     rules:
       - alert: CandorAnchorDown
@@ -262,7 +262,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is down, so it backs up, time-stamps and hands to witnesses no new entry"
-          description: "Start `candor anchor`: docs/guides/anchoring.md."
+          description: "Start `candor ops anchor`: docs/guides/anchoring.md."
 
       - alert: CandorDailyAnchorMissing
         # Fires at 01:00 UTC, while most of the day is left to write its anchor. A day in the future
@@ -276,7 +276,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Today's anchor has not been written, and every audit reports a missing day
-          description: "Read the log of `candor anchor`, and repair the bucket or directory before midnight UTC."
+          description: "Read the log of `candor ops anchor`, and repair the bucket or directory before midnight UTC."
 
       - alert: CandorWitnessSawAnotherHistory
         expr: increase(candor_anchor_submissions_total{outcome=~"ahead|inconsistent"}[10m]) > 2
@@ -318,7 +318,7 @@ groups:
         expr: increase(candor_anchor_failures_total[30m]) > 10
         labels: {severity: warning}
         annotations:
-          summary: "The task {{ $labels.task }} of `candor anchor` keeps failing"
+          summary: "The task {{ $labels.task }} of `candor ops anchor` keeps failing"
           description: "Read its log, which names the witness, authority or bucket and the cause."
 
   # Findings stay open until a person closes them, or their cause is gone: docs/guides/findings.md.
@@ -353,7 +353,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The webhook {{ $labels.webhook }} has not taken a finding for 15 minutes"
-          description: "Run `candor-console alerts test`, which prints the error. No message is lost meanwhile."
+          description: "Run `candor findings test`, which prints the error. No message is lost meanwhile."
 
       - alert: CandorFindingsStale
         expr: |

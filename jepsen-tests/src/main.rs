@@ -33,7 +33,7 @@ enum Command {
 
 #[derive(Subcommand)]
 enum Other {
-    /// Run one node, exactly as `candor node` does
+    /// Run one node, exactly as `candor ops node` does
     Node(NodeArguments),
 }
 

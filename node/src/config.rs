@@ -26,7 +26,7 @@ pub use keys::{KeysInMemory, KeysSection};
 pub use log::{LogFormat, LogSection};
 pub use network::{AdvertiseSection, ListenSection, PeersSection, TlsSection};
 
-/// The commented example that `candor config example` prints. The reference page is generated from
+/// The commented example that `candor ops config example` prints. The reference page is generated from
 /// it.
 pub const EXAMPLE: &str = include_str!("config/example.toml");
 

@@ -52,7 +52,7 @@ pub enum ForceNewClusterError {
     },
     /// This node cannot sign for the log.
     #[error(
-        "the log keys are missing or belong to another log: install them with `candor keys \
+        "the log keys are missing or belong to another log: install them with `candor ops keys \
              install`; after a rotation, use the keys that were in force at this ledger's last entry"
     )]
     NoLogKeys,

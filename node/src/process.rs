@@ -1,4 +1,4 @@
-//! Runs a node as its own process. This implements `candor node` for every program that offers it.
+//! Runs a node as its own process. This implements `candor ops node` for every program that offers it.
 
 use std::io;
 use std::net::SocketAddr;

@@ -140,7 +140,7 @@ pub(crate) enum Requirement {
     Contents,
 }
 
-/// Verify a range of the ledger that was written by `candor export`.
+/// Verify a range of the ledger that was written by `candor prove range`.
 ///
 /// This command verifies the three log signatures and the policy's quorum on the checkpoint; that
 /// the exported entries are exactly those that the checkpoint commits to for the range, in order
@@ -362,7 +362,7 @@ pub struct PolicyArgs {
     pub(crate) export_c2sp: Option<PathBuf>,
 
     /// Print the C2SP tlog-policy under which third-party verifiers check the files of
-    /// `candor receipt --tlog-proof`: the head key as the log, and the required witnesses.
+    /// `candor prove receipt --tlog-proof`: the head key as the log, and the required witnesses.
     #[arg(long, value_name = "POLICY")]
     pub(crate) export_c2sp_heads: Option<PathBuf>,
 }

@@ -174,7 +174,9 @@ impl Node {
 fn describe(error: &Error) -> String {
     match error.error_code() {
         Some(ErrorCode::PermissionDenied | ErrorCode::Unauthenticated) => {
-            format!("{error}: pass a token with the `audit-all` right (--token-file)")
+            format!(
+                "{error}: pass a token with the `audit-all` right (--token-file) from `candor token create --rights audit-all`"
+            )
         }
         _ => error.to_string(),
     }

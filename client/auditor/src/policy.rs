@@ -19,7 +19,7 @@ pub(crate) fn run(args: &PolicyArgs, output: Output) -> CommandResult {
 
     if let Some(path) = &args.export_c2sp_heads {
         let problem =
-            "a tlog-proof needs a `head` line and a witness: `candor anchor policy` adds both";
+            "a tlog-proof needs a `head` line and a witness: `candor ops anchor policy` adds both";
         let heads = trust::read_policy(path)?.export_c2sp_heads();
         print_export(&heads.ok_or_else(|| ReadError::new(path, problem))?, output);
     } else if let Some(path) = &args.export_c2sp {

@@ -163,7 +163,7 @@ pub(crate) fn for_export(
     if !range.is_empty() {
         query.about = Some(format!("the range{range}"));
     }
-    query.flags = Some("a range to `candor audit export`");
+    query.flags = Some("a range to `candor-audit export`");
 
     let exported = format!("entries {} to {}", report.from, report.to);
     let about = query.describe(&exported, &report.tenant);

@@ -245,7 +245,7 @@ impl Remote {
             },
             404 => Ok(None),
             401 | 403 => Err(FetchError::Permanent(
-                "access denied: pass a token with the `audit-all` right (--token-file), or \
+                "access denied: pass a token with the `audit-all` right (--token-file) from `candor token create --rights audit-all`, or \
                      verify only the hashes (--hashes-only)"
                     .to_owned(),
             )),

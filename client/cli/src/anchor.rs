@@ -1,4 +1,4 @@
-//! `candor anchor`: gives the ledger's state to parties outside the operator, off the commit path.
+//! `candor ops anchor`: gives the ledger's state to parties outside the operator, off the commit path.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -23,9 +23,9 @@ use crate::common::session::{Connection, block_on};
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "\
 Examples:
-  candor anchor example > anchor.toml
-  candor anchor keygen --out head.key
-  candor anchor --config anchor.toml")]
+  candor ops anchor example > anchor.toml
+  candor ops anchor keygen --out head.key
+  candor ops anchor --config anchor.toml")]
 pub(crate) struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use candor_client::{Config, find_config};
+use candor_client::Config;
+use candor_client::owner::{self, find_config};
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 #[cfg(feature = "server")]
@@ -30,7 +31,7 @@ pub(crate) enum Command {
     /// A run copies and audits what is new, while the cluster is serving. It checks that every
     /// earlier file exists, verifies a share of them, and repairs damage from the cluster. An
     /// interrupted run is resumed by the next. Requires a token with the `backup` right. To back up
-    /// continuously, add `[backup]` to the configuration of `candor anchor`.
+    /// continuously, add `[backup]` to the configuration of `candor ops anchor`.
     #[command(after_help = "\
 Examples:
   candor backup create /backups/candor --config backup.toml
@@ -42,7 +43,7 @@ Examples:
     #[cfg(feature = "server")]
     Key {
         /// Directory of the ledger.
-        #[arg(value_name = "DIR")]
+        #[arg(value_name = "DIR", default_value = owner::DEFAULT_DIRECTORY)]
         directory: PathBuf,
     },
     /// List the generations and branches of a backup, as its manifests state them.
@@ -139,7 +140,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_name = "LOCATION")]
     archive: Option<String>,
     /// Configuration of the new node. Restores into its data directory, and makes it the only member,
-    /// as `candor node recover --force-new-cluster` does.
+    /// as `candor ops node recover --force-new-cluster` does.
     #[arg(long, value_name = "FILE", conflicts_with = "folder")]
     node_config: Option<PathBuf>,
     /// Only write this data directory. It must be empty, except for the log keys.
@@ -206,8 +207,11 @@ async fn create(args: &CreateArgs, output: Output) -> anyhow::Result<ExitCode> {
     let location = Location::open(&args.location, args.archive.as_deref(), create_if_missing)?;
     // A missing directory fails the trial, and must not keep the generation from being published.
     let location = location.with_scratch(args.scratch.clone().filter(|path| path.is_dir()));
-    let settings = args.connection.settings()?;
-    let tls = args.connection.tls.files(Some(&args.connection.file()?))?;
+
+    let mut connection = args.connection.clone();
+    connection.prefer(owner::OPERATOR);
+    let settings = connection.settings()?;
+    let tls = connection.tls.files(Some(&connection.file()?))?;
     let options = Options {
         retention: Retention {
             last: args.keep_last,
@@ -379,7 +383,7 @@ async fn restore(args: &RestoreArgs, output: Output) -> anyhow::Result<ExitCode>
         let recover =
             async { anyhow::Ok(process::open_survivor(config)?.force_new_cluster().await?) };
         let advice = "the backup is restored, but its node cannot start: correct this, and run \
-                      `candor node recover --force-new-cluster`";
+                      `candor ops node recover --force-new-cluster`";
         recover.await.map_err(|error| error.context(advice))?;
     }
 

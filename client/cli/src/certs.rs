@@ -1,4 +1,4 @@
-//! `candor certs`: a minimal certificate authority for clusters that have no PKI.
+//! `candor ops certs`: a minimal certificate authority for clusters that have no PKI.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -26,7 +26,7 @@ pub(crate) enum Command {
     /// configuration. Keep `ca.key` off the nodes: anyone who has it can add members.
     #[command(after_help = "\
 Example:
-  candor certs init node-1.example.com node-2.example.com node-3.example.com")]
+  candor ops certs init node-1.example.com node-2.example.com node-3.example.com")]
     Init {
         /// Output directory.
         #[arg(long, value_name = "DIR", default_value = "certs")]
@@ -85,7 +85,7 @@ struct NodeHosts {
     hosts: Vec<String>,
 }
 
-/// Runs `candor certs`.
+/// Runs `candor ops certs`.
 pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Init { folder, nodes } => {
@@ -181,7 +181,7 @@ fn create_ca(folder: &Path, file: &str, name: &str) -> anyhow::Result<IssuingCa>
 
 fn load_ca_in(folder: &Path, file: &str) -> anyhow::Result<IssuingCa> {
     IssuingCa::load(&folder.join(file))
-        .context("cannot load the CA (create one with `candor certs init`)")
+        .context("cannot load the CA (create one with `candor ops certs init`)")
 }
 
 fn issue_all(authority: &IssuingCa, folder: &Path, nodes: &NodeArgs) -> anyhow::Result<()> {

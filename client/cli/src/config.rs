@@ -1,4 +1,4 @@
-//! `candor config`: validates node configuration files.
+//! `candor ops config`: validates node configuration files.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,8 +9,9 @@ use anyhow::bail;
 use candor_node::config::EXAMPLE;
 use candor_node::process::Settings;
 use clap::Subcommand;
+use serde_json::json;
 
-use crate::common::output::{write_data, write_line};
+use crate::common::output::{Output, write_data};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -25,11 +26,12 @@ pub(crate) enum Command {
     Example,
 }
 
-/// Runs `candor config`.
-pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
+/// Runs `candor ops config`.
+pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode> {
     match command {
         Command::Check { files } => {
             let mut lines = Vec::new();
+            let mut nodes = Vec::new();
             let mut unique = UniqueSettings::default();
             for file in files {
                 let settings = Settings::read(file)?;
@@ -38,12 +40,13 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
                 unique.add(file, &settings)?;
 
                 let config = &settings.config;
+                nodes.push(json!({ "id": config.node.id, "client": config.listen.client }));
                 lines.push(format!(
                     "ok: node {}, clients on {}",
                     config.node.id, config.listen.client
                 ));
             }
-            write_line(lines.join("\n").as_bytes())?;
+            output.print(json!({ "nodes": nodes }), || lines.join("\n"))?;
         }
         Command::Example => write_data(EXAMPLE.as_bytes())?,
     }

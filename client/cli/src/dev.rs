@@ -20,7 +20,7 @@ const INTERRUPTED: u8 = 130;
 ///
 /// Creates or reopens a directory with the nodes' data, keys, tokens, a trust policy and a client
 /// configuration, and starts each node as a separate process on localhost. It also runs
-/// `candor anchor` with its index, and a watcher that replays the ledger and cosigns its heads.
+/// `candor ops anchor` with its index, and a watcher that replays the ledger and cosigns its heads.
 ///
 /// The demo records a decision and a conversation in the tenant `demo`, serves a repeat from the
 /// cache, kills the leader, finds a violation, verifies a report offline, catches forgeries, and

@@ -1,4 +1,4 @@
-//! `candor feed`: sends sealed, verified entries to a log system.
+//! `candor ops feed`: sends sealed, verified entries to a log system.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -32,9 +32,9 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
-  candor feed --from now
-  candor feed --cursor feed.cursor --out ledger.jsonl
-  candor feed --cursor loki.cursor --otlp https://loki.example.com/otlp/v1/logs
+  candor ops feed --from now
+  candor ops feed --cursor feed.cursor --out ledger.jsonl
+  candor ops feed --cursor loki.cursor --otlp https://loki.example.com/otlp/v1/logs
 
 Exit status 4 means that the receiver rejected records. Do not restart the feed automatically then.")]
 pub(crate) struct Arguments {
@@ -174,12 +174,12 @@ impl OtlpArgs {
     }
 }
 
-/// Runs `candor feed`.
+/// Runs `candor ops feed`.
 pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     match session::block_on(feed(args)) {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(error) if error.is::<Stopped>() && !args.once => Ok(ExitCode::SUCCESS),
-        // As in `candor feed | head`.
+        // As in `candor ops feed | head`.
         Err(error) if error.is::<ClosedPipe>() && args.cursor.is_none() => Ok(ExitCode::SUCCESS),
         Err(error) if error.is::<Rejected>() => {
             let reports_misses = false;

@@ -1,4 +1,4 @@
-//! `candor init`: the flags that describe a deployment, and the summary of a run.
+//! `candor ops init`: the flags that describe a deployment, and the summary of a run.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -28,12 +28,12 @@ use crate::common::session::{block_on, read_text};
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
-  candor init --origin ledger.example.net/audit --tenant acme --services ai.example.net \\
+  candor ops init --origin ledger.example.net/audit --tenant acme --services ai.example.net \\
     node-1.example.net node-2.example.net node-3.example.net
-  candor init node-4.example.net
-  candor init --replace node-2.example.net=node-5.example.net
-  candor init --renew
-  candor init --rotate-ca start")]
+  candor ops init node-4.example.net
+  candor ops init --replace node-2.example.net=node-5.example.net
+  candor ops init --renew
+  candor ops init --rotate-ca start")]
 pub(crate) struct Arguments {
     /// Directory of the deployment.
     #[arg(long, value_name = "DIR", default_value = "deployment")]
@@ -47,7 +47,7 @@ pub(crate) struct Arguments {
     /// Replace the CA in three steps. Install the hosts after each.
     #[arg(long, value_name = "STEP", value_enum)]
     rotate_ca: Option<Step>,
-    /// Replace all tokens that `candor init` has issued, in three steps. Install the hosts after each.
+    /// Replace all tokens that `candor ops init` has issued, in three steps. Install the hosts after each.
     #[arg(long, value_name = "STEP", value_enum)]
     rotate_tokens: Option<Step>,
     /// Replace revoked and expired tokens too, so that their holders get access again. The cluster is
@@ -230,7 +230,7 @@ impl From<Platform> for init::Platform {
     }
 }
 
-/// Runs `candor init`.
+/// Runs `candor ops init`.
 pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCode> {
     let (handover, existing) = arguments
         .from
@@ -335,7 +335,7 @@ fn report_text(report: &Report<'_>, warnings: &[String], folder: &Path) -> Strin
         text.push(format_args!("  {number}. {step}"));
     }
 
-    text.push("\nThen take these offline. A later `candor init` needs them back:");
+    text.push("\nThen take these offline. A later `candor ops init` needs them back:");
     push_table(&mut text, report.offline_paths());
 
     for (index, warning) in warnings.iter().enumerate() {

@@ -15,6 +15,7 @@ mod certs;
 mod cluster;
 #[cfg(feature = "server")]
 mod config;
+mod console;
 #[cfg(feature = "server")]
 mod dead_letters;
 #[cfg(feature = "server")]
@@ -34,6 +35,7 @@ mod mcp;
 mod model;
 #[cfg(feature = "server")]
 mod node;
+mod ops;
 mod record;
 mod replay;
 #[cfg(feature = "server")]

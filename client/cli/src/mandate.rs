@@ -1,13 +1,16 @@
-//! `candor mandate`, and the judgement in `candor record show`.
+//! `candor model approve` and `reference`, and the judgement in `candor record show`.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow};
+use candor_client::Client;
+use candor_client::owner;
 use candor_client::{ChangeOptions, NewRecord, Story};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::escape::escaped;
+use candor_ledger::rules::roles::Role;
 use candor_records::mandate::{Histogram, Limit, Mandate, Tail};
 use candor_records::schema::{ModelEvent, RecordFields, RecordKind, field};
 use clap::{Args, Subcommand};
@@ -22,12 +25,6 @@ mod trial;
 
 use trial::Trial;
 
-#[derive(Subcommand)]
-pub(crate) enum Command {
-    Approve(ApproveArgs),
-    Reference(ReferenceArgs),
-}
-
 /// Record the approval of a model version, with its mandate.
 ///
 /// The mandate is permanent, and covers the decisions that occur from now on. A term that it leaves
@@ -38,14 +35,14 @@ pub(crate) enum Command {
 #[derive(Args)]
 #[command(after_help = "\
 Example:
-  candor mandate approve credit-risk/3.2 mandate.json --reference reference.json")]
+  candor model approve credit-risk/3.2 mandate.json --reference reference.json")]
 pub(crate) struct ApproveArgs {
     /// The model and its version.
     #[arg(value_name = "NAME/VERSION")]
     model: String,
     /// A JSON file with the mandate.
     mandate: PathBuf,
-    /// A file with the output of `candor mandate reference`.
+    /// A file with the output of `candor model reference`.
     #[arg(long, value_name = "FILE")]
     reference: Option<PathBuf>,
     /// The digest of the approved weights. Decisions must state it as `model_checksum`.
@@ -65,7 +62,7 @@ pub(crate) struct ApproveArgs {
 #[derive(Args)]
 #[command(after_help = "\
 Example:
-  candor mandate reference evaluation.csv --bins prediction --low confidence > reference.json")]
+  candor model reference evaluation.csv --bins prediction --low confidence > reference.json")]
 pub(crate) struct ReferenceArgs {
     /// A CSV, JSON lines or xlsx file with one row per evaluated example.
     file: PathBuf,
@@ -115,14 +112,26 @@ impl JudgeArgs {
     }
 }
 
-pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode> {
-    match command {
-        Command::Approve(args) => approve(args, output),
-        Command::Reference(args) => print_reference(args),
+/// In a ledger's directory, acts as the administrator if only that one's approval would count.
+async fn connect_as_approver(connection: &Connection) -> anyhow::Result<Client> {
+    let client = connection.client()?;
+    let given = connection.config.as_deref();
+    let Some(file) = owner::administrator_config(given, &client, &[Role::Approve]).await? else {
+        return Ok(client);
+    };
+
+    let administrator = Connection {
+        config: Some(file),
+        ..connection.clone()
     }
+    .client()?;
+    if owner::has_role(&administrator, &[Role::Approve]).await? {
+        return Ok(administrator);
+    }
+    Ok(client)
 }
 
-fn approve(args: &ApproveArgs, output: Output) -> anyhow::Result<ExitCode> {
+pub(crate) fn approve(args: &ApproveArgs, output: Output) -> anyhow::Result<ExitCode> {
     let mut mandate = read_json(&args.mandate)?;
     if let (Some(members), Some(path)) = (mandate.as_object_mut(), &args.reference) {
         members.insert("reference".to_owned(), read_json(path)?);
@@ -161,7 +170,7 @@ fn approve(args: &ApproveArgs, output: Output) -> anyhow::Result<ExitCode> {
     }
 
     session::block_on(async {
-        let client = args.connection.client()?;
+        let client = connect_as_approver(&args.connection).await?;
         let trial = Box::pin(Trial::run(
             &client,
             &record.subject,
@@ -226,7 +235,7 @@ fn read_json(path: &Path) -> anyhow::Result<Value> {
         .map_err(|error| Usage(format!("`{}`: {error}", path.display())).into())
 }
 
-fn print_reference(args: &ReferenceArgs) -> anyhow::Result<ExitCode> {
+pub(crate) fn print_reference(args: &ReferenceArgs) -> anyhow::Result<ExitCode> {
     let unreadable = || format!("cannot read `{}`", args.file.display());
     let read_column = |spec: &str| {
         let (field, column) = spec.split_once('=').unwrap_or((spec, spec));

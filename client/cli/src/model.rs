@@ -1,4 +1,4 @@
-//! `candor model`: the checksum of a model's files.
+//! `candor model`, and the checksum of a model's files.
 
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -22,6 +22,7 @@ use crate::common::error::Usage;
 use crate::common::output::{Output, progress_bar};
 use crate::common::session::{self, Connection};
 use crate::record::warn_if_irregular;
+use crate::{console, mandate};
 
 /// The paths at the top of a model's directory that sigstore's model-signing leaves out.
 const GIT_PATHS: [&str; 4] = [".git", ".gitattributes", ".github", ".gitignore"];
@@ -30,9 +31,15 @@ const GIT_PATHS: [&str; 4] = [".git", ".gitattributes", ".github", ".gitignore"]
 const THREADS_MAX: usize = 8;
 const CHUNK_BYTES: u64 = 1 << 20;
 
-/// Work with the files of a model that you serve yourself.
+/// Approve a model version, and measure its fairness and drift.
 #[derive(Subcommand)]
 pub(crate) enum Command {
+    Approve(mandate::ApproveArgs),
+    Reference(mandate::ReferenceArgs),
+    /// Compare selection rates and error rates between groups.
+    Fairness(console::Arguments),
+    /// Compare each month's results with the reference in the model's mandate.
+    Drift(console::Arguments),
     Checksum(ChecksumArgs),
 }
 
@@ -65,8 +72,17 @@ pub(crate) struct ChecksumArgs {
     connection: Connection,
 }
 
-pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode> {
-    let Command::Checksum(args) = command;
+pub(crate) fn run(command: Command, output: Output) -> anyhow::Result<ExitCode> {
+    match command {
+        Command::Approve(args) => mandate::approve(&args, output),
+        Command::Reference(args) => mandate::print_reference(&args),
+        Command::Fairness(args) => args.run("candor model", &["fairness"], output),
+        Command::Drift(args) => args.run("candor model", &["drift"], output),
+        Command::Checksum(args) => print_checksum(&args, output),
+    }
+}
+
+fn print_checksum(args: &ChecksumArgs, output: Output) -> anyhow::Result<ExitCode> {
     let files = list_files(&args.path, &args.ignore)?;
     let downloads = args.path.join(".cache/huggingface");
     if files.iter().any(|(path, _)| path.starts_with(&downloads)) {

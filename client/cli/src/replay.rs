@@ -1,4 +1,4 @@
-//! `candor replay`: replays a recorded trace against a cluster and reports what the cache saved.
+//! `candor cache replay`: replays a recorded trace against a cluster and reports what the cache saved.
 
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
@@ -44,7 +44,7 @@ pub(crate) struct Arguments {
     connection: Connection,
 }
 
-/// Runs `candor replay`.
+/// Runs `candor cache replay`.
 pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     let requests = match &args.trace {
         Some(path) => trace::read(path)?,

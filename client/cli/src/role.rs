@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::ensure;
 use candor_client::Client;
+use candor_client::owner;
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::name_problem;
 use candor_ledger::rules::roles::{NOW, Role, RoleChange, RoleEntry, Tenure};
@@ -82,9 +83,22 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     })
 }
 
+async fn connect_as_administrator(connection: &Connection) -> anyhow::Result<Client> {
+    let client = connection.client()?;
+    let given = connection.config.as_deref();
+    match owner::administrator_config(given, &client, &[Role::Administer]).await? {
+        Some(file) => Connection {
+            config: Some(file),
+            ..connection.clone()
+        }
+        .client(),
+        None => Ok(client),
+    }
+}
+
 async fn grant(args: &ChangeArgs, output: Output) -> anyhow::Result<ExitCode> {
     let ChangeArgs { role, actor, .. } = args;
-    let client = args.connection.client()?;
+    let client = connect_as_administrator(&args.connection).await?;
     let recorded = client.change_role(&RoleChange::grant(*role, actor)).await?;
     output.print(recorded_json(&recorded), || {
         format!("granted {role} to {actor} in entry {}", recorded.seq())
@@ -93,7 +107,7 @@ async fn grant(args: &ChangeArgs, output: Output) -> anyhow::Result<ExitCode> {
 
 async fn revoke(args: &ChangeArgs, output: Output) -> anyhow::Result<ExitCode> {
     let ChangeArgs { role, actor, .. } = args;
-    let client = args.connection.client()?;
+    let client = connect_as_administrator(&args.connection).await?;
 
     // A mistyped name must not look like a success, while the real holder keeps the role.
     let roles = client.roles().await?;

@@ -23,7 +23,7 @@ const LOG_FILTER: &str = "warn,openraft=error";
 ///
 /// The first start creates the directory and its keys. Prompts and responses are stored encrypted,
 /// and the cache is off. The console runs if `candor-console` is installed. Programs that open the
-/// same directory share the ledger, and `candor init --from` grows it into a cluster.
+/// same directory share the ledger, and `candor ops init --from` grows it into a cluster.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
@@ -31,7 +31,7 @@ Examples:
   candor serve ledger --upstream https://api.openai.com/v1 --backup /mnt/backups/candor")]
 pub(crate) struct Arguments {
     /// Directory of the ledger. Created if missing.
-    #[arg(value_name = "DIR")]
+    #[arg(value_name = "DIR", default_value = candor_client::owner::DEFAULT_DIRECTORY)]
     directory: PathBuf,
     /// Base URL of the model provider whose calls are recorded, such as `http://127.0.0.1:8080/v1`.
     #[arg(long, value_name = "URL")]

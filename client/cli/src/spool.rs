@@ -1,4 +1,4 @@
-//! `candor spool`: the records that Python's buffered mode has yet to send.
+//! `candor record spool`: the records that Python's buffered mode has yet to send.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -23,7 +23,7 @@ pub(crate) enum Command {
     /// Count the records that are not yet in the ledger. This needs no cluster, and changes nothing.
     #[command(after_help = "\
 Example:
-  candor spool show /var/spool/scorer")]
+  candor record spool show /var/spool/scorer")]
     Show {
         /// Spool directory.
         #[arg(value_name = "DIR")]
@@ -41,7 +41,7 @@ Example:
 #[derive(Args)]
 #[command(after_help = "\
 Example:
-  candor spool drain /var/spool/scorer --config scorer.toml")]
+  candor record spool drain /var/spool/scorer --config scorer.toml")]
 pub(crate) struct DrainArgs {
     /// Spool directory.
     #[arg(value_name = "DIR")]
@@ -197,7 +197,7 @@ fn to_text(survey: &SpoolSurvey) -> String {
     for (backlog, owner) in [
         (
             abandoned,
-            "left by ended processes; send them with `candor spool drain`",
+            "left by ended processes; send them with `candor record spool drain`",
         ),
         (running, "being sent by running processes"),
     ] {

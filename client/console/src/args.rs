@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use candor_ledger::rules::roles::Role;
 use candor_records::findings::Remedy;
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::listener::ListenArgs;
 use crate::monitoring::Selection;
@@ -25,34 +26,37 @@ use crate::web::OutsideArgs;
 pub(crate) struct Arguments {
     #[command(subcommand)]
     pub(crate) command: Command,
-    /// The cluster's `client.toml`, located as `candor` does by default. Its token needs the
-    /// `audit` right.
+    /// A ledger's directory, or a client configuration file whose token has the right `audit`.
+    /// Default: `$CANDOR_CONFIG`, then `./.candor-dev/client.toml`, then `./ledger`.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) config: Option<PathBuf>,
-    /// The directory that holds the replica, and any settings that are not in the ledger.
-    #[arg(
-        long,
-        value_name = "DIR",
-        default_value = "candor-console",
-        global = true
-    )]
-    pub(crate) folder: PathBuf,
+    /// The output format. `csv` and `parquet` are for commands that print rows.
+    #[arg(long, alias = "format", value_name = "FORMAT", value_enum, default_value_t = Format::Table, global = true)]
+    pub(crate) output: Format,
+    /// Set when `candor` runs this program. A ledger's directory then supplies the replica and the
+    /// administrator's token.
+    #[arg(long, hide = true)]
+    pub(crate) for_candor: bool,
+    /// The directory of the console's replica of the ledger. Default: `./candor-console`, or if that
+    /// does not exist, `data/console` in a ledger's directory.
+    #[arg(long, value_name = "DIR", global = true, help_heading = "Replica")]
+    pub(crate) folder: Option<PathBuf>,
     /// The directory with `NAME.url` and `NAME.secret` for each webhook of the settings. Keep it
     /// outside `--folder`, so that it is not lost with that. Default: `secrets` in `--folder`.
-    #[arg(long, value_name = "DIR", global = true)]
+    #[arg(long, value_name = "DIR", global = true, help_heading = "Replica")]
     pub(crate) secrets: Option<PathBuf>,
     /// The number of entries per Parquet file. Applies only to a new replica.
-    #[arg(long, default_value_t = 16_384, value_parser = clap::value_parser!(u64).range(64..), global = true)]
+    #[arg(long, default_value_t = 16_384, value_parser = clap::value_parser!(u64).range(64..), global = true, help_heading = "Replica")]
     pub(crate) entries: u64,
     /// An S3 location for the replica, such as `s3://bucket/prefix`. `follow` and `serve` upload to
     /// it, and a new replica is restored from it. Credentials come from `AWS_ACCESS_KEY_ID` and the
     /// other standard variables.
-    #[arg(long, value_name = "URL", global = true)]
+    #[arg(long, value_name = "URL", global = true, help_heading = "Replica")]
     pub(crate) bucket: Option<String>,
     /// A location such as `s3://bucket/prefix`, to which `follow` and `serve` publish the tenant's
     /// entries and verdicts as Parquet tables, for Trino and other engines. The consoles of several
     /// ledgers can share it. Credentials are as for `--bucket`.
-    #[arg(long, value_name = "URL", global = true)]
+    #[arg(long, value_name = "URL", global = true, help_heading = "Replica")]
     pub(crate) publish: Option<String>,
 }
 
@@ -109,10 +113,21 @@ pub(crate) enum Command {
     },
     #[command(flatten)]
     Analysis(AnalysisCommand),
-    /// List what needs attention, and try the webhooks to which `serve` sends it.
-    #[command(subcommand)]
-    Alerts(AlertsCommand),
-    /// Apply retention rules to record contents, such as prompts and responses.
+    /// List and resolve violations, and whatever else needs attention.
+    #[command(args_conflicts_with_subcommands = true)]
+    Findings {
+        #[command(subcommand)]
+        command: Option<FindingsCommand>,
+        #[command(flatten)]
+        cases: Box<CasesArgs>,
+    },
+    /// The former name of `findings`. [`Arguments::respell`] gives both this form.
+    #[command(subcommand, hide = true)]
+    Alerts(FindingsCommand),
+    /// Show and delete what is due under the retention rules.
+    ///
+    /// The rules are settings. To keep everything for a year, `candor settings set` a file with the lines
+    /// `[[retention.rule]]`, `name = "all"` and `days = 365`.
     #[command(subcommand)]
     Retention(RetentionCommand),
     /// Show and change the tenant's settings in the ledger.
@@ -153,20 +168,6 @@ pub(crate) enum Command {
 
 #[derive(Subcommand)]
 pub(crate) enum AnalysisCommand {
-    /// Judge each case against the approvals of its models, and list what is not in order.
-    ///
-    /// The role `approve` names the actors whose approvals are accepted. Before its first grant, the
-    /// settings `approvers` do, or else the file `approvers` in the console's directory.
-    Findings {
-        #[command(flatten)]
-        filter: CaseFilter,
-        /// Also list the findings whose answer is `yes`.
-        #[arg(long)]
-        all: bool,
-        /// The output format.
-        #[arg(long, value_enum, default_value_t = Format::Table)]
-        format: Format,
-    },
     /// Compute selection rates, error rates and the four-fifths ratio by model version, group and
     /// month.
     ///
@@ -175,34 +176,30 @@ pub(crate) enum AnalysisCommand {
     Fairness {
         #[command(flatten)]
         analysis: Analysis,
-        /// The output format.
-        #[arg(long, value_enum, default_value_t = Format::Table)]
-        format: Format,
     },
     /// Compare each month's results with the reference in the model's mandate.
     Drift {
         #[command(flatten)]
         selection: Selection,
-        /// The output format.
-        #[arg(long, value_enum, default_value_t = Format::Table)]
-        format: Format,
     },
 }
 
 #[derive(Subcommand)]
-pub(crate) enum AlertsCommand {
+pub(crate) enum FindingsCommand {
     /// List the open findings of every kind, with their owners. This sends nothing.
     List {
         /// Also list those that are resolved, accepted or no longer found.
         #[arg(long)]
         all: bool,
-        /// The output format.
-        #[arg(long, value_enum, default_value_t = Format::Table)]
-        format: Format,
     },
+    /// Judge each case against the approvals of its models, and list every answer that is not a yes.
+    ///
+    /// The role `approve` names the actors whose approvals are accepted. Before its first grant, the
+    /// settings `approvers` do, or else the file `approvers` in the console's directory.
+    Cases(Box<CasesArgs>),
     /// Close findings. This is recorded permanently under your name, and changes no verdict.
     Resolve {
-        /// The findings' IDs, from `alerts list`.
+        /// The findings' IDs, from `candor findings list`.
         #[arg(value_name = "FINDING", required = true)]
         findings: Vec<String>,
         /// What was done: `corrected`, `cause_fixed` or `no_change`.
@@ -221,9 +218,19 @@ pub(crate) enum AlertsCommand {
     Test,
 }
 
+#[derive(Args)]
+pub(crate) struct CasesArgs {
+    #[command(flatten)]
+    pub(crate) filter: CaseFilter,
+    /// Also list the answers that are a yes.
+    #[arg(long)]
+    pub(crate) all: bool,
+}
+
 #[derive(Subcommand)]
 pub(crate) enum RetentionCommand {
     /// Print an example `retention.toml`, to save in the console's directory.
+    #[command(hide = true)]
     Example,
     /// List the built-in retention periods and the regulations they come from.
     Presets,
@@ -232,21 +239,21 @@ pub(crate) enum RetentionCommand {
         /// Include everything that is due by the end of this day. Default: now.
         #[arg(long, value_name = "DATE")]
         until: Option<String>,
-        /// The output format.
-        #[arg(long, value_enum, default_value_t = Format::Table)]
-        format: Format,
     },
-    /// Erase the contents that are due and not under a legal hold, on all nodes. This cannot be
-    /// undone.
+    /// Erase the contents that are due and not on hold. This cannot be undone.
+    ///
+    /// If the settings have `expire = true` and are confirmed, it also lets the cases expire that are
+    /// due: it declares them, and a run after the grace period leaves only their hashes.
+    Run(ExpireArgs),
+    /// The first half of `run`.
+    #[command(hide = true)]
     Erase {
         /// The approver's name. It is recorded permanently in the ledger.
         #[arg(long)]
         approver: String,
     },
-    /// Let the cases and cached results expire that are due. This cannot be undone.
-    ///
-    /// It erases their contents and declares them. A run after the grace period leaves only their
-    /// hashes. The settings need `expire = true`, and a `settings confirm`.
+    /// The second half of `run`.
+    #[command(hide = true)]
     Expire(ExpireArgs),
 }
 
@@ -256,9 +263,6 @@ pub(crate) struct QueryArgs {
     /// queries convert a `person` parameter to pseudonyms.
     #[arg(long = "param", alias = "with", value_name = "NAME=VALUE", value_parser = parse_param)]
     pub(crate) params: Vec<(String, String)>,
-    /// The output format.
-    #[arg(long, value_enum, default_value_t = Format::Table)]
-    pub(crate) format: Format,
     /// Include the log's own entries, and those of other tenants that the token may read.
     #[arg(long)]
     pub(crate) all_tenants: bool,
@@ -268,6 +272,48 @@ pub(crate) struct QueryArgs {
     /// The query's timeout, such as `90s` or `5m`. A bare number is in seconds.
     #[arg(long, default_value = "60", value_parser = candor_runtime::duration::parse_or_seconds)]
     pub(crate) timeout: std::time::Duration,
+}
+
+impl Arguments {
+    /// Returns the definition of the command line. `findings` keeps the flags of `findings cases`,
+    /// which it once was, without showing them.
+    fn definition() -> clap::Command {
+        Self::command().mut_subcommand("findings", |findings| {
+            findings.mut_args(|arg| arg.hide(true))
+        })
+    }
+
+    /// Parses the command line, or prints a usage error and exits.
+    pub(crate) fn read() -> Self {
+        let matches = Self::definition().get_matches();
+        let parsed = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+        parsed.respell()
+    }
+
+    fn respell(mut self) -> Self {
+        if let Command::Findings { command, cases } = self.command {
+            self.command = Command::Alerts(command.unwrap_or(FindingsCommand::Cases(cases)));
+        }
+        self
+    }
+}
+
+impl Command {
+    /// Returns the roles of which the command may need one.
+    pub(crate) fn roles(&self) -> &'static [Role] {
+        match self {
+            Self::Settings(
+                SettingsCommand::Set { .. }
+                | SettingsCommand::Confirm { .. }
+                | SettingsCommand::Import { .. },
+            ) => &[Role::Administer],
+            Self::Retention(RetentionCommand::Run(_) | RetentionCommand::Expire(_)) => {
+                &[Role::Administer, Role::Expire]
+            }
+            Self::Alerts(FindingsCommand::Resolve { .. }) => &[Role::Resolve],
+            _ => &[],
+        }
+    }
 }
 
 fn parse_remedy(text: &str) -> Result<Remedy, String> {
@@ -297,7 +343,7 @@ mod tests {
 
     #[test]
     fn saved_queries_are_listed_and_errors_name_their_cause() {
-        let list = crate::static_output(&parse("query").unwrap().command).unwrap();
+        let list = crate::sql::saved::list();
         for expected in ["overrides", "--param person=...", "name as recorded"] {
             assert!(list.contains(expected), "{expected}: {list}");
         }
@@ -335,9 +381,33 @@ mod tests {
     #[test]
     fn the_cli_reference_is_up_to_date() {
         let options = clap_markdown::MarkdownOptions::new()
-            .title("`candor-console` command reference".to_owned())
+            .title("Commands that need the console".to_owned())
+            .show_table_of_contents(false)
             .show_footer(false);
-        let help = clap_markdown::help_markdown_custom::<Arguments>(&options);
+        let mut help =
+            clap_markdown::help_markdown_command_custom(&Arguments::definition(), &options);
+        // The page names each command as it is typed after `candor`.
+        for name in [
+            "report",
+            "findings",
+            "sql",
+            "query",
+            "retention",
+            "settings",
+        ] {
+            help = help.replace(
+                &format!("`candor-console {name}"),
+                &format!("`candor {name}"),
+            );
+        }
+        for name in ["fairness", "drift"] {
+            help = help.replace(
+                &format!("`candor-console {name}"),
+                &format!("`candor model {name}"),
+            );
+        }
+        let help = help.replace("`candor-console", "`candor ops console");
+
         let (title, body) = help.split_once('\n').expect("invariant: a title line");
         let page = format!(
             "{title}\n\n<!-- Generated by client/console/src/args.rs. To update: UPDATE_EXPECT=1 \

@@ -18,12 +18,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::bail;
-use candor_client::{Client, find_config};
-use candor_ledger::time::Micros;
+use candor_client::Client;
+use candor_client::owner::{self, find_config};
 use candor_records::findings::Kind;
 use candor_records::mandate::Finding;
-use clap::Parser as _;
 use datafusion::arrow::array::RecordBatch;
+use serde_json::json;
 
 mod args;
 mod bucket;
@@ -53,7 +53,9 @@ mod trino;
 mod uploads;
 mod web;
 
-use args::{AlertsCommand, AnalysisCommand, Arguments, Command, QueryArgs, RetentionCommand};
+use args::{
+    AnalysisCommand, Arguments, CasesArgs, Command, FindingsCommand, QueryArgs, RetentionCommand,
+};
 use bucket::Bucket;
 use bucket::recent::Uploader;
 use governance::{Judge, with_three_answers};
@@ -61,12 +63,11 @@ use monitoring::{drift, fairness};
 use publish::Publisher;
 use replica::derived::Key;
 use replica::store::ReplicaMismatch;
-use replica::{CheckResult, Replica};
-use retention::Rules;
+use replica::{CheckResult, Replica, Snapshot};
 use sql::guard::STACK_BYTES;
 use sql::names::with_typed_names;
 use sql::output::{self, Format};
-use sql::{Engine, Limits, saved};
+use sql::{Engine, Limits, Tables, saved};
 use web::{Provider, ServerOptions};
 
 /// With the system allocator, queries over millions of records take up to a third longer.
@@ -84,7 +85,7 @@ const REPORT_LIMITS: Limits = Limits {
 const TABLE_ROWS_MAX: usize = 1_000;
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let arguments = Arguments::read();
     log::start(&arguments.command);
     if let Command::Serve {
         exit_with_stdin: true,
@@ -94,12 +95,25 @@ fn main() -> ExitCode {
         std::thread::spawn(exit_at_end_of_stdin);
     }
 
+    let for_candor = arguments.for_candor;
+    let format = arguments.output;
     match run_on_large_stacks(run(arguments)) {
         Ok(()) => ExitCode::SUCCESS,
         // A reader that stops early, such as `head`, is not an error.
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("candor-console: {error:#}");
+            let message = format!("{error:#}");
+            if !for_candor {
+                eprintln!("candor-console: {message}");
+            } else if matches!(format, Format::Json) {
+                let code = error
+                    .downcast_ref()
+                    .map_or("FAILED", candor_client::Error::code);
+                let error = json!({ "code": code, "message": message });
+                eprintln!("{}", json!({ "schema_version": 1, "error": error }));
+            } else {
+                eprintln!("candor: {message}");
+            }
             ExitCode::FAILURE
         }
     }
@@ -134,26 +148,26 @@ fn is_broken_pipe(error: &anyhow::Error) -> bool {
         .is_some_and(|error| error.kind() == std::io::ErrorKind::BrokenPipe)
 }
 
-/// Returns the output of a command that needs no cluster.
-fn static_output(command: &Command) -> Option<String> {
-    match command {
-        Command::Query { name: None, .. } => Some(saved::list()),
-        Command::Retention(RetentionCommand::Example) => {
-            Some(retention::EXAMPLE.trim_end().to_owned())
-        }
-        Command::Retention(RetentionCommand::Presets) => Some(retention::presets()),
-        Command::Alerts(AlertsCommand::Secret) => Some(findings::command::secret()),
-        _ => None,
-    }
-}
-
 async fn run(arguments: Arguments) -> anyhow::Result<()> {
-    if let Some(text) = static_output(&arguments.command) {
-        println!("{text}");
-        return Ok(());
-    }
-
+    let format = arguments.output;
     match &arguments.command {
+        Command::Query { name: None, .. } => {
+            saved::print_list(format);
+            Ok(())
+        }
+        Command::Retention(RetentionCommand::Example) => {
+            print!("{}", retention::EXAMPLE);
+            Ok(())
+        }
+        Command::Retention(RetentionCommand::Presets) => {
+            retention::print_presets(format);
+            Ok(())
+        }
+        Command::Alerts(FindingsCommand::Secret) => {
+            let secret = findings::command::secret();
+            format.print(&json!({ "secret": secret }), &secret);
+            Ok(())
+        }
         Command::ParquetToJson => parquet_rows::print(),
         Command::TrinoTables { location, trino } => trino::create_tables(trino, location).await,
         Command::Query { name, args, trino } if trino.is_given() => {
@@ -163,8 +177,8 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
                 query: saved::find(name.as_deref().unwrap_or_default())?,
                 params: args.params.clone(),
                 all_tenants: args.all_tenants,
-                format: args.format,
-                max_rows: matches!(args.format, Format::Table).then_some(TABLE_ROWS_MAX),
+                format,
+                max_rows: matches!(format, Format::Table).then_some(TABLE_ROWS_MAX),
                 limits: Limits {
                     memory_bytes: args.memory << 20,
                     time: args.timeout,
@@ -177,14 +191,26 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
 }
 
 async fn run_with_ledger(arguments: Arguments) -> anyhow::Result<()> {
-    let config = find_config(arguments.config.as_deref())?;
-    let client = Client::from_config_served(&config).await?;
+    let given = arguments.config.as_deref();
+    let mut config = find_config(given)?;
+    let mut client = Client::from_config_served(&config).await?;
+    let roles = arguments.command.roles();
+    if arguments.for_candor
+        && !roles.is_empty()
+        && let Some(administrator) = owner::administrator_config(given, &client, roles).await?
+    {
+        client = Client::from_config_served(&administrator).await?;
+        config = administrator;
+    }
     let directory = client.local_ledger().cloned();
 
     // What is due or overdue goes by the last seal, which in a closed directory may be months old.
     let judges_the_present = matches!(
         arguments.command,
-        Command::Alerts(_) | Command::Report { .. } | Command::Retention(_) | Command::Serve { .. }
+        Command::Alerts(FindingsCommand::List { .. } | FindingsCommand::Resolve { .. })
+            | Command::Report { .. }
+            | Command::Retention(_)
+            | Command::Serve { .. }
     );
     if directory.is_some()
         && judges_the_present
@@ -200,14 +226,29 @@ async fn run_with_ledger(arguments: Arguments) -> anyhow::Result<()> {
     result
 }
 
+/// A command shares the replica of `candor serve`, so that both have the same findings, and expiry
+/// has one copy to reach. A directory that is in use stays so, because it may hold settings.
+fn default_folder(for_candor: bool, client: &Client) -> PathBuf {
+    let own = PathBuf::from("candor-console");
+    match client.local_ledger() {
+        Some(ledger) if for_candor && client.tenant() == "default" && !own.is_dir() => {
+            ledger.config_file().with_file_name(owner::CONSOLE_DATA)
+        }
+        _ => own,
+    }
+}
+
 async fn run_with_replica(
     arguments: Arguments,
     config: PathBuf,
     client: Client,
 ) -> anyhow::Result<()> {
-    let folder = &arguments.folder;
+    let format = arguments.output;
+    let folder = &arguments
+        .folder
+        .unwrap_or_else(|| default_folder(arguments.for_candor, &client));
     if let Command::Settings(command) = &arguments.command {
-        return settings::command::run(command, &client, folder).await;
+        return settings::command::run(command, &client, folder, format).await;
     }
 
     let secrets = arguments.secrets;
@@ -231,25 +272,30 @@ async fn run_with_replica(
             // Files are written atomically, so stopping at any point is safe.
             () = candor_runtime::stop_signal()? => Ok(()),
         },
-        Command::Check => run_check(&replica, folder).await,
+        Command::Check => run_check(&replica, folder, format).await,
         Command::Report { args, out } => {
-            reports::command::run(&replica, folder, &config, args, &out).await
+            reports::command::run(&replica, folder, &config, args, &out, format).await
         }
-        Command::ParquetToJson | Command::Settings(_) | Command::TrinoTables { .. } => {
-            unreachable!("it has returned above")
+        Command::Findings { .. }
+        | Command::ParquetToJson
+        | Command::Settings(_)
+        | Command::TrinoTables { .. } => {
+            unreachable!("it was respelled, or has returned above")
         }
-        Command::Alerts(AlertsCommand::Test) => {
-            findings::command::test(&replica.client, folder, &secrets).await
+        Command::Alerts(FindingsCommand::Test) => {
+            findings::command::test(&replica.client, folder, &secrets, format).await
         }
-        Command::Analysis(command) => run_analysis(&replica, folder, command).await,
-        Command::Alerts(command) => run_alerts(&replica, folder, command).await,
-        Command::Retention(command) => run_retention(&replica, folder, command).await,
-        Command::Sql { sql, args } => run_query(&replica, &sql, None, args).await,
+        Command::Analysis(command) => run_analysis(&replica, command, format).await,
+        Command::Alerts(command) => run_findings(&replica, folder, command, format).await,
+        Command::Retention(command) => {
+            retention::command::run(&replica, folder, command, format).await
+        }
+        Command::Sql { sql, args } => run_query(&replica, &sql, None, args, format).await,
         Command::Query { name, args, .. } => {
             let saved_query = saved::find(&name.unwrap_or_default())?;
             let params = saved_query.bind(&replica.client, &args.params).await?;
             let args = QueryArgs { params, ..args };
-            run_query(&replica, saved_query.sql, Some(saved_query), args).await
+            run_query(&replica, saved_query.sql, Some(saved_query), args, format).await
         }
         Command::Serve {
             listen,
@@ -304,16 +350,14 @@ async fn follow(replica: &Replica, mut bucket: Option<&mut Uploader>) {
 }
 
 /// A failed check becomes a finding. An unreachable cluster is only an error.
-async fn run_check(replica: &Replica, folder: &Path) -> anyhow::Result<()> {
+async fn run_check(replica: &Replica, folder: &Path, format: Format) -> anyhow::Result<()> {
     let result = match replica.refresh().await {
         Err(error) if error.is::<ReplicaMismatch>() => Err(error),
         Err(error) => return Err(error),
         Ok(()) => summarize_checks(replica, [replica.check().await?, replica.audit().await?]),
     };
-    println!(
-        "{}",
-        findings::record_failure(folder, Kind::CheckFailed, result)?
-    );
+    let summary = findings::record_failure(folder, Kind::CheckFailed, result)?;
+    format.print(&json!({ "summary": summary }), &summary);
     Ok(())
 }
 
@@ -339,13 +383,15 @@ fn summarize_checks(replica: &Replica, results: [CheckResult; 2]) -> anyhow::Res
     Ok(summary)
 }
 
-async fn run_alerts(
+async fn run_findings(
     replica: &Replica,
     folder: &Path,
-    command: AlertsCommand,
+    command: FindingsCommand,
+    format: Format,
 ) -> anyhow::Result<()> {
     match command {
-        AlertsCommand::List { all, format } => {
+        FindingsCommand::Cases(args) => run_cases(replica, folder, &args, format).await,
+        FindingsCommand::List { all } => {
             replica.refresh().await?;
             let engine = Engine::new(REPORT_LIMITS)?;
             let rows = findings::command::list(replica, &engine, folder, all).await?;
@@ -353,7 +399,7 @@ async fn run_alerts(
             eprintln!("{}", replica.snapshot()?.as_of());
             Ok(())
         }
-        AlertsCommand::Resolve {
+        FindingsCommand::Resolve {
             findings,
             remedy,
             note,
@@ -361,161 +407,75 @@ async fn run_alerts(
         } => {
             replica.refresh().await?;
             let engine = Engine::new(REPORT_LIMITS)?;
-            findings::command::resolve(replica, &engine, folder, &findings, remedy, &note).await
+            findings::command::resolve(replica, &engine, folder, &findings, remedy, &note, format)
+                .await
         }
         // `run` has handled these.
-        AlertsCommand::Secret | AlertsCommand::Test => Ok(()),
+        FindingsCommand::Secret | FindingsCommand::Test => Ok(()),
     }
 }
 
-/// A failed erasure becomes a finding.
-async fn run_retention(
+async fn run_cases(
     replica: &Replica,
     folder: &Path,
-    command: RetentionCommand,
+    args: &CasesArgs,
+    format: Format,
 ) -> anyhow::Result<()> {
-    let erases = match &command {
-        RetentionCommand::Expire(args) => !args.dry_run,
-        other => matches!(other, RetentionCommand::Erase { .. }),
-    };
-    let result = match command {
-        RetentionCommand::Expire(args) => {
-            let expired = Box::pin(retention::expiry::command::run(replica, args)).await;
-            expired.and(findings::forget_expired(replica, folder))
+    let (snapshot, tables) = current_tables(replica).await?;
+    let judge = Judge::load(&snapshot, folder)?;
+    args.filter.resolve(&replica.client).await?;
+    let backdated = args.filter.backdated(&tables, &judge).await?;
+    if let Some(warning) = reports::backdated::warning(&backdated) {
+        eprintln!("warning: {warning}");
+    }
+
+    let accept = |finding: &Finding| args.all || !finding.is_satisfied();
+    let rows = judge
+        .findings(&tables, args.filter.query()?, accept)
+        .await?;
+    print_answers(rows, "answer", &snapshot, format)
+}
+
+async fn run_analysis(
+    replica: &Replica,
+    command: AnalysisCommand,
+    format: Format,
+) -> anyhow::Result<()> {
+    let (snapshot, tables) = current_tables(replica).await?;
+    match command {
+        AnalysisCommand::Fairness { analysis } => {
+            let rows = analysis.run(&tables, &replica.client).await?;
+            print_answers(fairness::to_table(&rows)?, "four_fifths", &snapshot, format)
         }
-        other => apply_rules(replica, folder, other).await,
-    };
-    if erases {
-        return findings::record_failure(folder, Kind::RetentionFailed, result);
+        AnalysisCommand::Drift { selection } => print_answers(
+            drift::measure(&snapshot, &selection)?,
+            "drifted",
+            &snapshot,
+            format,
+        ),
     }
-    result
 }
 
-/// Lists or erases the contents that the retention rules make due.
-async fn apply_rules(
-    replica: &Replica,
-    folder: &Path,
-    command: RetentionCommand,
-) -> anyhow::Result<()> {
+/// Brings the replica up to date, and opens the tenant's tables.
+async fn current_tables(replica: &Replica) -> anyhow::Result<(Snapshot, Tables)> {
     replica.refresh().await?;
-    let rules = Rules::in_force(replica, folder).await?;
-    if rules.is_empty() {
-        let file = folder.join(retention::FILE);
-        bail!(
-            "no retention rules: add them to the settings, or create `{}` (`candor-console \
-             retention example` prints a template)",
-            file.display()
-        );
-    }
-
     let snapshot = replica.snapshot()?;
     let tenant = Some(replica.client.tenant());
     let tables = Engine::new(REPORT_LIMITS)?
         .tables(&snapshot, tenant, None)
         .await?;
-    for warning in rules.check(&tables).await? {
-        eprintln!("warning: {warning}");
-    }
-
-    match command {
-        RetentionCommand::Due { until, format } => {
-            let until = until.map(|day| Micros::parse_typed_end(&day)).transpose()?;
-            let due = rules
-                .due(&tables, until.unwrap_or_else(candor_runtime::now), None)
-                .await?;
-            output::write(&due, format)?;
-            eprintln!("{}", snapshot.as_of());
-        }
-        RetentionCommand::Erase { approver } => {
-            let progress = |done: usize, total| {
-                if done < total {
-                    eprintln!("processed {done} of {total} records");
-                }
-            };
-            let client = &replica.client;
-            let outcome = rules
-                .erase((replica, &tables), client, &approver, progress)
-                .await?;
-            println!(
-                "records erased: {}; skipped because of a legal hold: {}",
-                outcome.records, outcome.held
-            );
-            if outcome.cached_answers > 0 {
-                println!("cached answers erased: {}", outcome.cached_answers);
-            }
-            if outcome.needed > 0 {
-                println!(
-                    "partly kept until the later turns that repeat them are due: {}",
-                    outcome.needed
-                );
-            }
-
-            if let Some(until) = rules
-                .prune_replica(replica, &tables, client, &approver)
-                .await?
-            {
-                println!(
-                    "removed the first {until} entries from this replica; they remain in the ledger"
-                );
-            }
-
-            if outcome.failed > 0 {
-                bail!(
-                    "failed to erase the contents of {} records, which may be partly erased: run \
-                     the command again",
-                    outcome.failed
-                );
-            }
-        }
-        // `static_output` and `run_retention` have handled these.
-        RetentionCommand::Example | RetentionCommand::Expire(_) | RetentionCommand::Presets => {}
-    }
-    Ok(())
+    Ok((snapshot, tables))
 }
 
-async fn run_analysis(
-    replica: &Replica,
-    folder: &Path,
-    command: AnalysisCommand,
+fn print_answers(
+    mut rows: RecordBatch,
+    answer_column: &str,
+    snapshot: &Snapshot,
+    format: Format,
 ) -> anyhow::Result<()> {
-    replica.refresh().await?;
-    let client = &replica.client;
-    let snapshot = replica.snapshot()?;
-    let engine = Engine::new(REPORT_LIMITS)?;
-    let tables = engine
-        .tables(&snapshot, Some(client.tenant()), None)
-        .await?;
-
-    let (mut rows, answer_column, format) = match command {
-        AnalysisCommand::Findings {
-            filter,
-            all,
-            format,
-        } => {
-            let judge = Judge::load(&snapshot, folder)?;
-            let accept = |finding: &Finding| all || !finding.is_satisfied();
-            filter.resolve(client).await?;
-            let backdated = filter.backdated(&tables, &judge).await?;
-            if let Some(warning) = reports::backdated::warning(&backdated) {
-                eprintln!("warning: {warning}");
-            }
-            let rows = judge.findings(&tables, filter.query()?, accept);
-            (rows.await?, "answer", format)
-        }
-        AnalysisCommand::Fairness { analysis, format } => {
-            let rows = analysis.run(&tables, client).await?;
-            (fairness::to_table(&rows)?, "four_fifths", format)
-        }
-        AnalysisCommand::Drift { selection, format } => {
-            let rows = drift::measure(&snapshot, &selection)?;
-            (rows, "drifted", format)
-        }
-    };
-
     if matches!(format, Format::Json) {
         rows = with_three_answers(&rows, answer_column)?;
     }
-
     output::write(&[with_typed_names(&rows)?], format)?;
     eprintln!("{}", snapshot.as_of());
     Ok(())
@@ -526,6 +486,7 @@ async fn run_query(
     sql: &str,
     saved_query: Option<saved::SavedQuery>,
     args: QueryArgs,
+    format: Format,
 ) -> anyhow::Result<()> {
     replica.refresh().await?;
     let limits = Limits {
@@ -536,7 +497,7 @@ async fn run_query(
     let tenant = (!args.all_tenants).then(|| replica.client.tenant());
     let tables = Engine::new(limits)?.tables(&snapshot, tenant, None).await?;
 
-    let max_rows = matches!(args.format, Format::Table).then_some(TABLE_ROWS_MAX);
+    let max_rows = matches!(format, Format::Table).then_some(TABLE_ROWS_MAX);
     let mut batches = tables.query(sql, args.params, max_rows).await?;
     if saved_query.is_some() {
         batches = batches
@@ -544,14 +505,14 @@ async fn run_query(
             .map(with_typed_names)
             .collect::<Result<_, _>>()?;
     }
-    if let (Some(saved_query), Format::Csv) = (saved_query, args.format) {
+    if let (Some(saved_query), Format::Csv) = (saved_query, format) {
         batches = saved_query.in_csv_order(&batches)?;
     }
 
-    output::write(&batches, args.format)?;
+    output::write(&batches, format)?;
     let rows: usize = batches.iter().map(RecordBatch::num_rows).sum();
     if max_rows == Some(rows) {
-        eprintln!("showing the first {rows} rows; use `--format csv` to get all");
+        eprintln!("showing the first {rows} rows; use `--output csv` to get all");
     }
     eprintln!("{}", snapshot.as_of());
     Ok(())

@@ -66,7 +66,7 @@ const UNAVAILABLE: Rejection = (
 
 const NO_RIGHT: Rejection = (
     ErrorCode::Forbidden,
-    "the Candor token lacks the right `gateway`",
+    "the Candor token lacks the right `gateway`: an administrator can run `candor token create --rights gateway --actor NAME`",
 );
 
 const OTHER_TENANT: Rejection = (

@@ -114,7 +114,7 @@ fn describe(problem: Problem) -> &'static str {
             "its journal is full: remove the cause of the backlog, or raise `max_journal_bytes`"
         }
         Problem::JournalDisk => "it cannot write to its journal: check the disk and its free space",
-        Problem::Quota => "its tenant's quota is used up: raise it with `candor tenant quota`",
+        Problem::Quota => "its tenant's quota is used up: raise it with `candor ops tenant quota`",
         Problem::Outage => {
             "the nodes take no records from it: check the nodes, the network, and its log"
         }

@@ -171,7 +171,7 @@ fn keep_startup_settings(new: &mut Settings, running: &Settings) -> Vec<&'static
     postponed
 }
 
-/// The token of `candor init` cannot erase, which matters only once a route caches.
+/// The token of `candor ops init` cannot erase, which matters only once a route caches.
 async fn warn_of_missing_right(gateway: Arc<Gateway>) {
     let mut modes = gateway.routes.iter().map(|route| route.settings.cache);
     if modes.any(|mode| mode != CacheMode::Off)

@@ -119,7 +119,7 @@ class Privacy(unittest.TestCase):
 
 
 class Erasure(unittest.TestCase):
-    """The gateway has the rights that `candor init` gives it, so it cannot erase."""
+    """The gateway has the rights that `candor ops init` gives it, so it cannot erase."""
 
     def setUp(self) -> None:
         self.name = uuid.uuid4().hex

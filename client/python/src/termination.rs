@@ -127,7 +127,7 @@ fn flush(spool: &Spool, timeout: Duration) {
 /// Describes the records that a process leaves behind.
 pub(crate) fn describe_leftover(spool: &Spool) -> String {
     let backlog = spool.describe_backlog();
-    format!("{backlog}. `candor spool drain` or the next client on this spool sends them")
+    format!("{backlog}. `candor record spool drain` or the next client on this spool sends them")
 }
 
 fn terminate() {

@@ -1,6 +1,6 @@
 //! Attaches witnessed heads and time stamps to evidence, so that it holds against the operator.
 //!
-//! `candor anchor` stores both in the ledger. The client proves that they belong to the history of
+//! `candor ops anchor` stores both in the ledger. The client proves that they belong to the history of
 //! the file's checkpoint; whose signatures count is for the recipient's trust policy to decide.
 
 use std::collections::BTreeSet;

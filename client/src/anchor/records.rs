@@ -23,7 +23,7 @@ const TOKEN_ROLE: &str = "token-";
 /// The longest note whose base64 fits in a record beside the other fields.
 const NOTE_LEN_MAX: usize = (RECORD_LEN_MAX - 64) / 4 * 3;
 
-/// A head that `candor anchor` stored. Its signatures are not verified.
+/// A head that `candor ops anchor` stored. Its signatures are not verified.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct StoredHead {
@@ -35,7 +35,7 @@ pub struct StoredHead {
     pub time: Micros,
 }
 
-/// A round of time stamps that `candor anchor` stored.
+/// A round of time stamps that `candor ops anchor` stored.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct StoredTimestamp {

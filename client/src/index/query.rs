@@ -148,7 +148,7 @@ pub struct IndexOptions {
 }
 
 impl IndexOptions {
-    /// Uses the index service of `candor anchor` at `http://host:port` or `https://host:port`.
+    /// Uses the index service of `candor ops anchor` at `http://host:port` or `https://host:port`.
     /// [`crate::Connection::index`] has the address from a `client.toml`. The service gets this
     /// client's token.
     pub fn new(endpoint: impl Into<String>) -> Self {

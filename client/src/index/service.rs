@@ -224,7 +224,7 @@ where
         let error = match (refusal, error) {
             (Some(refusal), _) => refusal,
             (None, Error::Unavailable { last }) => Error::Unavailable {
-                last: format!("the index service of `candor anchor` at {last}"),
+                last: format!("the index service of `candor ops anchor` at {last}"),
             },
             (None, error) => error,
         };

@@ -1,4 +1,4 @@
-//! The gRPC methods of the index service, which `candor anchor` serves. They are private to this
+//! The gRPC methods of the index service, which `candor ops anchor` serves. They are private to this
 //! SDK and that program; what they return is specified as part of index evidence and of reports.
 
 use std::ops::RangeInclusive;

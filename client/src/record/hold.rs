@@ -99,6 +99,23 @@ impl Client {
             .await
     }
 
+    /// Returns the record of each hold that is in force, newest first.
+    #[doc(hidden)]
+    pub async fn holds(&self) -> Result<Vec<Recorded>, Error> {
+        let search = crate::Search {
+            kind: Some(RecordKind::Hold.to_string()),
+            ..crate::Search::default()
+        };
+        let mut records = self.find_all(&search).await?;
+        records.sort_by_key(|record| std::cmp::Reverse(record.seq()));
+
+        // A subject's latest record decides.
+        let mut subjects = BTreeSet::new();
+        records.retain(|record| subjects.insert(record.entry.subject.clone()));
+        records.retain(|record| is_hold_set(&record.entry) == Some(true));
+        Ok(records)
+    }
+
     /// Returns the warnings and waiting erasures for a `hold` record that was just sealed.
     ///
     /// The record is in the ledger, so a look-up that fails is one more warning and no error.

@@ -1,4 +1,4 @@
-//! Adds and reads the reserved records in which `candor anchor` stores heads, time stamps and index
+//! Adds and reads the reserved records in which `candor ops anchor` stores heads, time stamps and index
 //! runs.
 
 use bytes::Bytes;

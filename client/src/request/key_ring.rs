@@ -53,12 +53,12 @@ pub enum KeyError {
     /// The client's key, which has this id, is not registered.
     #[error(
         "tenant key `{0}` is not registered, so searches and erasures would miss what it writes: \
-         set `tenant_key_file` to the tenant's key ring, or run `candor keys tenant register`"
+         set `tenant_key_file` to the tenant's key ring, or run `candor ops keys tenant register`"
     )]
     Unregistered(String),
     /// A waiting record's pseudonym was computed with the unregistered key that has this id.
     #[error(
-        "the record's person is under tenant key `{0}`, which is not registered: run `candor keys \
+        "the record's person is under tenant key `{0}`, which is not registered: run `candor ops keys \
          tenant register` with that key"
     )]
     UnregisteredPerson(String),

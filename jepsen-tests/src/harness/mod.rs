@@ -1,7 +1,7 @@
 //! Clusters of real node processes, and fault injection for their environment.
 //!
 //! Each node is this crate's own program running its `node` command, which calls the same function
-//! as `candor node`. The clusters come from `candor_local`, and have the same processes,
+//! as `candor ops node`. The clusters come from `candor_local`, and have the same processes,
 //! directories and ports as a real deployment.
 //!
 //! ```no_run

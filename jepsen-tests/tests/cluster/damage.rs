@@ -188,7 +188,7 @@ const NEEDS_OPERATOR: [(&str, [&str; 2]); 2] = [
     (
         "keys/log.key",
         [
-            "candor keys install",
+            "candor ops keys install",
             "the log keys on this node do not match",
         ],
     ),

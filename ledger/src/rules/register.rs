@@ -24,7 +24,7 @@ pub const KEYS_MAX: usize = 100;
 pub const CHANGES_MAX: usize = 1_000;
 
 const USE_A_KEY: &str = "write with a client of 0.2.0 or later that has a registered tenant key";
-const USE_THE_COMMAND: &str = "change the register with `candor keys tenant`";
+const USE_THE_COMMAND: &str = "change the register with `candor ops keys tenant`";
 
 /// The way in which an entry breaks these rules. It never repeats a person.
 #[derive(Debug)]
@@ -85,7 +85,7 @@ fn check_index_subject(subject: &Subject, rules: u32) -> Result<(), Breach> {
     refuse(
         "subject",
         problem,
-        "upgrade `candor anchor` to 0.2.0 or later",
+        "upgrade `candor ops anchor` to 0.2.0 or later",
     )
 }
 

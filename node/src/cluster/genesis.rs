@@ -52,7 +52,7 @@ pub enum GenesisRefused {
     #[error("the genesis lists node {0} with a cosigner key that is not this node's")]
     NotNamed(NodeId),
     /// This node lacks the log's secret keys.
-    #[error("this node has no log keys: install them with `candor keys install`")]
+    #[error("this node has no log keys: install them with `candor ops keys install`")]
     NoLogKeys,
     /// This node's log keys differ from those in the genesis.
     #[error("the log keys on this node do not match the genesis")]

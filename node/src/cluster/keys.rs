@@ -18,7 +18,7 @@ use super::redundant_copy;
 use crate::config::KeysInMemory;
 use crate::env::{Disk, Env, MODE_SECRET};
 
-/// The path of the log keys, written by [`install`] or by `candor keys install`.
+/// The path of the log keys, written by [`install`] or by `candor ops keys install`.
 pub const LOG_KEY_PATH: &str = "keys/log.key";
 /// The path of the cosigner key. The node generates it once it has the log keys, whose origin is
 /// part of its name.
@@ -107,7 +107,7 @@ pub enum KeysError {
 fn remedy(path: &str) -> &'static str {
     match path {
         LOG_KEY_PATH => {
-            "Delete `keys/log.key`, and install the log keys with `candor keys install`"
+            "Delete `keys/log.key`, and install the log keys with `candor ops keys install`"
         }
         _ => "Add a new node with an empty data directory, and remove this one",
     }

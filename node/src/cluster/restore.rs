@@ -205,7 +205,7 @@ pub enum UnfinishedRestore {
     HalfMade,
     /// The restore finished, but single-node recovery has not run.
     #[error(
-        "the data directory was restored and belongs to no cluster yet: run `candor node \
+        "the data directory was restored and belongs to no cluster yet: run `candor ops node \
          recover`"
     )]
     Restored,

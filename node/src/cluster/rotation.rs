@@ -81,7 +81,7 @@ impl<E: Env> Cluster<E> {
         let held = self.own.key_store().ring.ids();
         if held.is_empty() {
             return Err(refused(format!(
-                "node {node} started without log keys: run `candor keys install`, then restart it"
+                "node {node} started without log keys: run `candor ops keys install`, then restart it"
             )));
         }
 

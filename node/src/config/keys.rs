@@ -12,7 +12,7 @@ use super::ConfigError;
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
 pub struct KeysSection {
-    /// The file of hashed bearer tokens. See `candor keys token`.
+    /// The file of hashed bearer tokens. See `candor ops keys token`.
     pub tokens: String,
     /// The file with the log's signing keys.
     pub log: Option<String>,

@@ -1,4 +1,4 @@
-//! Checks a ledger against daily anchors: the checkpoints that `candor anchor` copies to a
+//! Checks a ledger against daily anchors: the checkpoints that `candor ops anchor` copies to a
 //! directory or bucket outside the operator's control.
 //!
 //! ```text
@@ -35,7 +35,7 @@ const GRACE_MS: u64 = 3_600_000;
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Daily anchors")]
 pub(crate) struct AnchorArgs {
-    /// A directory or `s3://bucket/prefix` to which `candor anchor` writes a checkpoint each day.
+    /// A directory or `s3://bucket/prefix` to which `candor ops anchor` writes a checkpoint each day.
     /// The ledger must be consistent with all of them, and no day may be missing.
     #[arg(long = "anchors", value_name = "DIR|BUCKET")]
     location: Option<PathBuf>,

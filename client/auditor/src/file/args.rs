@@ -107,7 +107,8 @@ fn configured_policy(file: &Path) -> Result<(PathBuf, String), ReadError> {
     let path = match candor_client::find_config(None) {
         Ok(path) => path,
         Err(_) if is_served(file) => file.join("client.toml"),
-        Err(_) => return Err(ReadError::new("--trust".as_ref(), missing)),
+        Err(_) => candor_client::owner::find_config(None)
+            .map_err(|_| ReadError::new("--trust".as_ref(), missing))?,
     };
     let config =
         candor_client::Config::read(&path).map_err(|error| ReadError::new(&path, error))?;

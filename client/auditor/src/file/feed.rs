@@ -1,4 +1,4 @@
-//! A file of `candor feed`: its lines must rebuild the root of each checkpoint among them.
+//! A file of `candor ops feed`: its lines must rebuild the root of each checkpoint among them.
 
 use std::io::{self, BufRead, Read as _};
 

@@ -86,9 +86,9 @@ pub(super) enum Kind {
 #[derive(Deserialize)]
 struct JsonMembers {
     format: Option<String>,
-    /// In the output of `candor receipt`.
+    /// In the output of `candor prove receipt`.
     receipt: Option<String>,
-    /// In the output of `candor checkpoint`, among others.
+    /// In the output of `candor prove checkpoint`, among others.
     note: Option<String>,
     schema_version: Option<IgnoredAny>,
     report: Option<IgnoredAny>,

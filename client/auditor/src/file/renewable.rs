@@ -232,12 +232,12 @@ fn not_renewable(kind: Kind) -> Error {
         }
         Kind::Backup => "which is a copy of the ledger: take a new one with `candor backup create`",
         Kind::Checkpoint => {
-            "which shows no entry: `candor checkpoint --since OLD --out NEW` proves that the \
+            "which shows no entry: `candor prove checkpoint --since OLD --out NEW` proves that the \
              latest one extends it"
         }
         Kind::Feed => {
-            "which later checkpoints cover as it continues: run `candor feed` again, or export \
-             the range with `candor export`"
+            "which later checkpoints cover as it continues: run `candor ops feed` again, or export \
+             the range with `candor prove range`"
         }
         Kind::Ledger => "which each new checkpoint covers: copy it from a node again",
         // `Kind::Misbehaviour`: all other kinds can be renewed.

@@ -91,7 +91,7 @@ fn refusal_response(refusal: Refusal) -> Response {
             return (StatusCode::CONFLICT, headers, format!("{size}\n")).into_response();
         }
         Refusal::Inconsistent(reason) => (StatusCode::UNPROCESSABLE_ENTITY, reason),
-        // The protocol has no status for these, so `candor anchor` goes by the first word.
+        // The protocol has no status for these, so `candor ops anchor` goes by the first word.
         Refusal::NotReplayed(Some(stall_reason)) => {
             let reason = match stall_reason {
                 StallReason::Policy => {

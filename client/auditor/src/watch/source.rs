@@ -131,7 +131,7 @@ fn unreadable(error: &ReadError) -> WatchError {
 fn request_failed(error: &Error) -> WatchError {
     let advice = match error.error_code() {
         Some(ErrorCode::PermissionDenied | ErrorCode::Unauthenticated) => {
-            ": pass a token with the `audit-all` right (--token-file)"
+            ": pass a token with the `audit-all` right (--token-file) from `candor token create --rights audit-all`"
         }
         _ => "",
     };

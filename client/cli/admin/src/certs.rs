@@ -1,4 +1,4 @@
-//! The parameters of the certificates that `candor certs` and `candor init` issue.
+//! The parameters of the certificates that `candor ops certs` and `candor ops init` issue.
 
 use std::time::{Duration, SystemTime};
 

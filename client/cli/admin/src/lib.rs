@@ -1,4 +1,4 @@
-//! Sets up and checks a Candor installation: the logic of `candor init` and `candor doctor`.
+//! Sets up and checks a Candor installation: the logic of `candor ops init` and `candor doctor`.
 //!
 //! This crate is internal to the `candor` program, and has no stable interface. Nothing here prints
 //! or parses a command line.

@@ -97,7 +97,7 @@ pub fn member_from_identity(identity: GetIdentityResponse) -> anyhow::Result<Nod
         .context("a node did not report its ID")?;
     ensure!(
         identity.has_log_keys,
-        "node {} has no log keys: run `candor keys install`, then restart it",
+        "node {} has no log keys: run `candor ops keys install`, then restart it",
         node.node_id
     );
     Ok(node)

@@ -1,4 +1,4 @@
-//! `candor export`: writes a range of the ledger to a directory that anyone can verify offline.
+//! `candor prove range`: writes a range of the ledger to a directory that anyone can verify offline.
 //!
 //! The export is written to a temporary directory, verified as its recipient would verify it, and
 //! then renamed. An interrupted export starts over, because fetching is cheap.
@@ -51,12 +51,12 @@ use crate::common::session::{self, Connection};
 /// missing. Each page is verified on arrival and the complete export is verified at the end. Until
 /// then the directory is named DIR.partial.
 ///
-/// Witnessed heads and time stamps from `candor anchor` are included. If your trust policy requires
+/// Witnessed heads and time stamps from `candor ops anchor` are included. If your trust policy requires
 /// witnesses, or with --wait-for-witness, the range ends by default at the last witnessed entry.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
-  candor export --from 2026-01-01 --to 2026-03-31 --out q1
+  candor prove range --from 2026-01-01 --to 2026-03-31 --out q1
   candor verify q1 --trust policy")]
 pub(crate) struct Arguments {
     /// First entry to export: a sequence number, or a UTC time such as 2026-05-14 or
@@ -76,7 +76,7 @@ pub(crate) struct Arguments {
     connection: Connection,
 }
 
-/// Runs `candor export`.
+/// Runs `candor prove range`.
 pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     let mut draft = Draft::create(&args.out)?;
     let (report, digest) = session::block_on(async {
@@ -607,7 +607,7 @@ fn report_text(report: &ExportReport, out: &Path, digest: &str) -> String {
         "digest     sha3-256:{digest} (of export.json; identifies the complete export)"
     ));
     text.push(format_args!(
-        "verify     candor audit export {folder} --trust POLICY"
+        "verify     candor verify {folder} --trust POLICY"
     ));
     for finding in &report.findings {
         text.push(format_args!("finding    {}", escaped(&finding.to_string())));

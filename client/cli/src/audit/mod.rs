@@ -16,7 +16,7 @@ use candor_ledger::evidence::{Evidence, EvidenceFile};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::signature::AttestKey;
-use clap::{Args, ValueEnum};
+use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 
 use self::results::CachedResults;
@@ -35,6 +35,40 @@ pub(crate) mod receipt;
 mod renew;
 mod results;
 mod timeline;
+
+/// Write the proof of one entry, of a range of entries, or of the ledger's state.
+#[derive(Subcommand)]
+pub(crate) enum ProveCommand {
+    Receipt(receipt::Arguments),
+    Range(export::Arguments),
+    Checkpoint(CheckpointArgs),
+}
+
+impl ProveCommand {
+    pub(crate) fn run(&self, output: Output) -> anyhow::Result<ExitCode> {
+        match self {
+            Self::Receipt(args) => receipt::run(args, output),
+            Self::Range(args) => export::run(args, output),
+            Self::Checkpoint(args) => checkpoint(args, output),
+        }
+    }
+}
+
+#[derive(Subcommand)]
+pub(crate) enum AuditCommand {
+    #[command(flatten)]
+    Auditor(candor_audit::Command),
+    Attest(AttestArgs),
+}
+
+impl AuditCommand {
+    pub(crate) fn run(&self, output: Output) -> anyhow::Result<ExitCode> {
+        match self {
+            Self::Auditor(command) => Ok(candor_audit::run(command, output.into())),
+            Self::Attest(args) => attest(args, output),
+        }
+    }
+}
 
 /// Print and verify the lifecycle of a cached result or other subject.
 ///
@@ -68,7 +102,7 @@ pub(crate) struct AuditlogArgs {
     connection: Connection,
 }
 
-/// Write an evidence file that proves a subject's lifecycle offline.
+/// Write a file that proves a case or a cached result offline.
 ///
 /// `candor evidence renew FILE` verifies an existing file, and proves the same entries under the
 /// latest checkpoint, and so with the log keys in force. It takes evidence, a complete answer, a
@@ -115,8 +149,8 @@ pub(crate) struct EvidenceArgs {
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
-  candor checkpoint --out saved.note
-  candor checkpoint --since saved.note")]
+  candor prove checkpoint --out saved.note
+  candor prove checkpoint --since saved.note")]
 pub(crate) struct CheckpointArgs {
     /// Prove that the latest checkpoint is consistent with this saved checkpoint.
     #[arg(long, value_name = "FILE")]
@@ -136,7 +170,7 @@ pub(crate) struct AttestArgs {
     /// Subject that was audited: a fingerprint or a prefix of at least 8 hex digits,
     /// `model:<name>/<version>`, `decision:<id>` or `ledger`.
     subject: String,
-    /// Auditor's key file, created by `candor keys generate --purpose attest`.
+    /// Auditor's key file, created by `candor ops keys generate --purpose attest`.
     #[arg(long, value_name = "FILE")]
     key: PathBuf,
     /// Finding to record.
@@ -443,7 +477,7 @@ impl fmt::Display for DisclosedValue {
     }
 }
 
-/// Runs `candor checkpoint`.
+/// Runs `candor prove checkpoint`.
 pub(crate) fn checkpoint(args: &CheckpointArgs, output: Output) -> anyhow::Result<ExitCode> {
     let since = args.since.as_deref().map(session::read_text).transpose()?;
     let (latest, old) = session::block_on(async {
@@ -465,7 +499,7 @@ pub(crate) fn checkpoint(args: &CheckpointArgs, output: Output) -> anyhow::Resul
     })
 }
 
-/// Runs `candor attest`.
+/// Runs `candor audit attest`.
 pub(crate) fn attest(args: &AttestArgs, output: Output) -> anyhow::Result<ExitCode> {
     let key = AttestKey::parse_secret_text(&read_secret(&args.key)?)
         .with_context(|| format!("`{}`", args.key.display()))?;

@@ -1,4 +1,4 @@
-//! `candor receipt`.
+//! `candor prove receipt`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -22,8 +22,8 @@ use crate::common::session::{self, Connection};
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
-  candor receipt 17 --out 17.receipt
-  candor receipt 17 --tlog-proof --wait-for-witness --out 17.tlog-proof --entry-out 17.json")]
+  candor prove receipt 17 --out 17.receipt
+  candor prove receipt 17 --tlog-proof --wait-for-witness --out 17.tlog-proof --entry-out 17.json")]
 pub(crate) struct Arguments {
     /// Sequence number of the entry, or the ID of the request that created it.
     #[arg(value_name = "SEQ|REQUEST_ID", value_parser = parse_entry_selector)]
@@ -60,7 +60,7 @@ enum EntrySelector {
     Seq(Seq),
 }
 
-/// Runs `candor receipt`.
+/// Runs `candor prove receipt`.
 pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     let (recorded, witnessed) = session::block_on(async {
         let client = args.connection.client()?;
@@ -102,7 +102,7 @@ async fn fetch_tlog_proof(
     match client.tlog_proof(seq, &options).await {
         Err(Error::NotWitnessed { .. }) if wait.is_none() => bail!(
             "no witnessed head covers entry {seq} yet: pass `--wait-for-witness`, and check that \
-             `candor anchor` runs"
+             `candor ops anchor` runs"
         ),
         proof => Ok(proof?),
     }

@@ -116,7 +116,7 @@ async fn renew(
         Renewable::Receipt(receipt) => {
             if options.is_some_and(|options| options.wait.is_some() || !options.since.is_empty()) {
                 let error = "a receipt has no room for what `--wait-for-witness` and `--since` add: \
-                     use `candor receipt --tlog-proof`, or `candor evidence SUBJECT`";
+                     use `candor prove receipt --tlog-proof`, or `candor evidence SUBJECT`";
                 return Err(Usage(error.to_owned()).into());
             }
             client.renew_receipt(receipt).await?.encode()

@@ -1,7 +1,7 @@
 //! Finds the results that were cached for a decision.
 //!
 //! The nodes index them, but only for a token that may search, and only from version 2 of the rules
-//! on. The index of `candor anchor` knows all of them. Entries are read one by one only where
+//! on. The index of `candor ops anchor` knows all of them. Entries are read one by one only where
 //! neither can answer.
 
 use std::collections::BTreeMap;

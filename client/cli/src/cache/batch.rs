@@ -1,4 +1,4 @@
-//! `candor batch`: gets and sets many results, a few hundred per request.
+//! `candor cache batch`: gets and sets many results, a few hundred per request.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

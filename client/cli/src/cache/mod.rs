@@ -15,7 +15,7 @@ use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Body, Metadata, MissReason, Model, Op, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::Fingerprint;
-use clap::{Args, ValueEnum};
+use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
 
 use self::fingerprint::FieldArgs;
@@ -25,9 +25,36 @@ use crate::common::error::{CACHE_MISS, Usage};
 use crate::common::output::Output;
 use crate::common::point_in_time;
 use crate::common::session::{self, Connection};
+use crate::replay;
 
 pub(crate) mod batch;
 pub(crate) mod fingerprint;
+
+/// Store, look up and revoke results in the verified cache.
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    Get(GetArgs),
+    Set(SetArgs),
+    Batch(batch::Arguments),
+    Revoke(RevokeArgs),
+    Reinstate(ReinstateArgs),
+    Supersede(SupersedeArgs),
+    SupersedeModel(SupersedeModelArgs),
+    Replay(replay::Arguments),
+}
+
+pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode> {
+    match command {
+        Command::Get(args) => get(args, output),
+        Command::Set(args) => set(args, output),
+        Command::Batch(args) => batch::run(args),
+        Command::Revoke(args) => revoke(args, output),
+        Command::Reinstate(args) => reinstate(args, output),
+        Command::Supersede(args) => supersede(args, output),
+        Command::SupersedeModel(args) => supersede_model(args, output),
+        Command::Replay(args) => replay::run(args, output),
+    }
+}
 
 /// The durability level that a command waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -46,7 +73,7 @@ pub(crate) enum Wait {
 #[derive(Args)]
 #[command(after_help = "\
 Example:
-  candor set response.json --ttl 7d --request request.json \\
+  candor cache set response.json --ttl 7d --request request.json \\
     --model-version 2026-05-01 --hardware-class undisclosed")]
 pub(crate) struct SetArgs {
     /// File with the output, or `-` for standard input.
@@ -113,8 +140,8 @@ struct MetadataArgs {
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
-  candor get --request request.json --model-version 2026-05-01 --hardware-class undisclosed
-  candor get 3f9a1c07 --as-of 2026-05-14T10:00:00Z")]
+  candor cache get --request request.json --model-version 2026-05-01 --hardware-class undisclosed
+  candor cache get 3f9a1c07 --as-of 2026-05-14T10:00:00Z")]
 pub(crate) struct GetArgs {
     /// Fingerprint, or a prefix of at least 8 hex digits.
     #[arg(value_name = "FINGERPRINT")]
@@ -179,7 +206,7 @@ pub(crate) struct SupersedeArgs {
 #[derive(Args)]
 #[command(after_help = "\
 Example:
-  candor revoke 3f9a1c07 --reason hallucination")]
+  candor cache revoke 3f9a1c07 --reason hallucination")]
 pub(crate) struct RevokeArgs {
     /// Fingerprint of the result, or a prefix of at least 8 hex digits.
     fingerprint: String,
@@ -208,7 +235,7 @@ pub(crate) struct ReinstateArgs {
 #[derive(Args)]
 #[command(after_help = "\
 Example:
-  candor supersede-model credit-risk/4.1 credit-risk/4.2 --reason retired")]
+  candor cache supersede-model credit-risk/4.1 credit-risk/4.2 --reason retired")]
 pub(crate) struct SupersedeModelArgs {
     /// Model version to retire, as `NAME/VERSION`. Write `/` and `%` inside a name as `%2F` and
     /// `%25`.
@@ -221,8 +248,8 @@ pub(crate) struct SupersedeModelArgs {
     reason: ReasonArgs,
 }
 
-/// Runs `candor set`.
-pub(crate) fn set(args: &SetArgs, output: Output) -> anyhow::Result<ExitCode> {
+/// Runs `candor cache set`.
+fn set(args: &SetArgs, output: Output) -> anyhow::Result<ExitCode> {
     let fields = args.fields.validate()?;
     let mut options = SetOptions {
         media_type: args.media_type.clone(),
@@ -245,8 +272,8 @@ pub(crate) fn set(args: &SetArgs, output: Output) -> anyhow::Result<ExitCode> {
     })
 }
 
-/// Runs `candor get`.
-pub(crate) fn get(args: &GetArgs, output: Output) -> anyhow::Result<ExitCode> {
+/// Runs `candor cache get`.
+fn get(args: &GetArgs, output: Output) -> anyhow::Result<ExitCode> {
     let options = GetOptions {
         wait_for: Some(args.wait.into()),
         max_age: args.max_age,
@@ -291,8 +318,8 @@ pub(crate) fn get(args: &GetArgs, output: Output) -> anyhow::Result<ExitCode> {
     })
 }
 
-/// Runs `candor supersede`.
-pub(crate) fn supersede(args: &SupersedeArgs, output: Output) -> anyhow::Result<ExitCode> {
+/// Runs `candor cache supersede`.
+fn supersede(args: &SupersedeArgs, output: Output) -> anyhow::Result<ExitCode> {
     args.reason.run_change(async |client, reason, options| {
         let from = session::fingerprint(&client, &args.fingerprint).await?;
         let to = session::fingerprint(&client, &args.successor).await?;
@@ -311,8 +338,8 @@ pub(crate) fn supersede(args: &SupersedeArgs, output: Output) -> anyhow::Result<
     })
 }
 
-/// Runs `candor revoke`.
-pub(crate) fn revoke(args: &RevokeArgs, output: Output) -> anyhow::Result<ExitCode> {
+/// Runs `candor cache revoke`.
+fn revoke(args: &RevokeArgs, output: Output) -> anyhow::Result<ExitCode> {
     let output_hash = args.output_hash.as_deref();
     revoke_or_reinstate(
         Op::CacheRevoke,
@@ -323,8 +350,8 @@ pub(crate) fn revoke(args: &RevokeArgs, output: Output) -> anyhow::Result<ExitCo
     )
 }
 
-/// Runs `candor reinstate`.
-pub(crate) fn reinstate(args: &ReinstateArgs, output: Output) -> anyhow::Result<ExitCode> {
+/// Runs `candor cache reinstate`.
+fn reinstate(args: &ReinstateArgs, output: Output) -> anyhow::Result<ExitCode> {
     let output_hash = args.output_hash.as_deref();
     revoke_or_reinstate(
         Op::CacheReinstate,
@@ -388,11 +415,8 @@ fn revoke_or_reinstate(
     })
 }
 
-/// Runs `candor supersede-model`.
-pub(crate) fn supersede_model(
-    args: &SupersedeModelArgs,
-    output: Output,
-) -> anyhow::Result<ExitCode> {
+/// Runs `candor cache supersede-model`.
+fn supersede_model(args: &SupersedeModelArgs, output: Output) -> anyhow::Result<ExitCode> {
     args.reason.run_change(async |client, reason, options| {
         let recorded = client
             .supersede_model(&args.from, &args.to, reason, options)

@@ -6,57 +6,29 @@ use clap::Command;
 pub(super) const GROUPS: [(&str, &[&str]); 4] = [
     (
         "Record",
-        &["record", "gateway", "mcp", "mandate", "model", "erase"],
+        &["serve", "record", "model", "gateway", "mcp", "cache"],
     ),
     (
-        "Cache",
+        "Review",
         &[
-            "get",
-            "set",
-            "batch",
-            "revoke",
-            "reinstate",
-            "supersede",
-            "supersede-model",
-            "replay",
+            "report",
+            "findings",
+            "sql",
+            "query",
+            "erase",
+            "hold",
+            "retention",
+            "settings",
         ],
     ),
     (
         "Prove",
-        &[
-            "verify",
-            "receipt",
-            "evidence",
-            "export",
-            "checkpoint",
-            "auditlog",
-            "audit",
-            "attest",
-            "anchor",
-        ],
+        &["evidence", "verify", "auditlog", "prove", "audit"],
     ),
     (
         "Operate",
         &[
-            "serve",
-            "restore",
-            "dev",
-            "init",
-            "node",
-            "cluster",
-            "doctor",
-            "health",
-            "tenant",
-            "token",
-            "role",
-            "config",
-            "keys",
-            "certs",
-            "backup",
-            "feed",
-            "spool",
-            "completions",
-            "man-pages",
+            "doctor", "backup", "restore", "token", "role", "cluster", "ops", "dev",
         ],
     ),
 ];
@@ -82,9 +54,9 @@ pub(super) fn template(root: &Command) -> String {
     });
 
     format!(
-        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{}\
-         Run `candor help COMMAND` for the options of a command.\n\n\
-         {heading}Options:{heading:#}\n{{options}}{{after-help}}",
+        "{{about-with-newline}}{{usage-heading}} {{usage}}\n\n{}\
+         Start with `candor serve`. Commands find ./ledger, or take `--config DIR` or $CANDOR_CONFIG.\n\
+         Add `--help` to a command for its options, and `--output json` for JSON.",
         groups.concat()
     )
 }

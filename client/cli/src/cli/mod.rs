@@ -1,33 +1,22 @@
 //! The top-level command line: parsing and dispatch.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::Context as _;
 use candor_ledger::escape::escaped;
-use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum as _};
-use clap_complete::Shell;
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum as _};
 
-use crate::common::output::{Output, write_data};
-use crate::model;
+use crate::common::output::Output;
+use crate::{audit, backup, cache, cluster, console, model, ops, record, role, token, verify};
 #[cfg(feature = "server")]
-use crate::{anchor, config, dev, doctor, feed, gateway, init, mcp, node, serve};
-use crate::{audit, backup, cache, certs, cluster, keys, record, replay, tenant, token, verify};
+use crate::{dev, doctor, gateway, mcp, restore, serve};
 
+mod former;
 mod help;
 
-/// Record AI decisions and model calls in a tamper-evident ledger that anyone can verify.
-///
-/// Candor records calls that pass through its gateway, and decisions that you add or import. The
-/// ledger is replicated, and signed with three unrelated algorithms. Auditors verify its receipts,
-/// evidence and reports offline, with public keys alone. Repeated calls can be served from a cache
-/// whose every write, hit and miss is recorded too.
-///
-/// To get started, run `candor serve ledger`. For a demo on three local nodes, run `candor dev`.
+/// Record AI model calls and decisions in a tamper-evident ledger that anyone can verify.
 #[derive(Parser)]
 #[command(name = "candor", version, propagate_version = true, after_long_help = NOTES)]
-#[command(help_template = help::template(&Command::augment_subcommands(clap::Command::new("candor"))))]
 pub(crate) struct Arguments {
     /// Output format.
     #[arg(long, value_enum, value_name = "FORMAT", default_value_t = Output::Table, global = true)]
@@ -39,104 +28,82 @@ pub(crate) struct Arguments {
 impl Arguments {
     /// Returns whether the command has an exit status for a cache miss.
     pub(crate) fn reports_misses(&self) -> bool {
-        matches!(self.command, Command::Get(_) | Command::Batch(_))
+        matches!(
+            self.command,
+            Command::Cache(cache::Command::Get(_) | cache::Command::Batch(_))
+        )
     }
 }
 
 #[derive(Subcommand)]
 enum Command {
     #[cfg(feature = "server")]
-    Anchor(anchor::Arguments),
-    Attest(audit::AttestArgs),
-    /// Verify a ledger, an export or evidence using only public keys (same as `candor-audit`).
-    #[command(subcommand, after_long_help = candor_audit::EXIT_STATUS)]
-    Audit(candor_audit::Command),
-    Auditlog(audit::AuditlogArgs),
-    /// Create, verify and restore backups.
+    Serve(serve::Arguments),
     #[command(subcommand)]
-    Backup(backup::Command),
-    Batch(cache::batch::Arguments),
-    /// Create a certificate authority and issue TLS certificates.
-    #[command(subcommand)]
-    Certs(certs::Command),
-    Checkpoint(audit::CheckpointArgs),
-    /// Initialize a cluster, show its status and manage its members.
-    Cluster(cluster::Arguments),
-    Completions(CompletionsArgs),
-    /// Validate node configuration files, or print an example.
-    #[cfg(feature = "server")]
-    #[command(subcommand)]
-    Config(config::Command),
-    #[cfg(feature = "server")]
-    Dev(dev::Arguments),
-    #[cfg(feature = "server")]
-    Doctor(doctor::Arguments),
-    Erase(record::erase::Arguments),
-    Evidence(audit::EvidenceArgs),
-    Export(audit::export::Arguments),
-    #[cfg(feature = "server")]
-    Feed(feed::Arguments),
-    #[cfg(feature = "server")]
-    Gateway(gateway::Arguments),
-    Get(cache::GetArgs),
-    #[cfg(feature = "server")]
-    Health(node::health::Arguments),
-    #[cfg(feature = "server")]
-    Init(init::Arguments),
-    /// Manage signing keys and access tokens.
-    #[command(subcommand)]
-    Keys(keys::Command),
-    /// Approve a model version with a mandate, or derive the reference for one.
-    #[command(subcommand)]
-    Mandate(crate::mandate::Command),
-    ManPages(ManPagesArgs),
-    #[cfg(feature = "server")]
-    Mcp(mcp::Arguments),
+    Record(record::Command),
     #[command(subcommand)]
     Model(model::Command),
     #[cfg(feature = "server")]
-    Node(node::Arguments),
-    Receipt(audit::receipt::Arguments),
+    Gateway(gateway::Arguments),
+    #[cfg(feature = "server")]
+    Mcp(mcp::Arguments),
     #[command(subcommand)]
-    Record(record::Command),
-    Reinstate(cache::ReinstateArgs),
-    Replay(replay::Arguments),
-    Revoke(cache::RevokeArgs),
-    Role(crate::role::Arguments),
-    #[cfg(feature = "server")]
-    Restore(crate::restore::Arguments),
-    #[cfg(feature = "server")]
-    Serve(serve::Arguments),
-    Set(cache::SetArgs),
-    /// Show or send the records that wait in a spool of Python's buffered mode.
-    #[cfg(feature = "server")]
+    Cache(cache::Command),
+
+    /// Write a verifiable report on a case, a person or a period.
+    Report(console::Arguments),
+    /// List and resolve violations, and whatever else needs attention.
+    Findings(console::Arguments),
+    /// Query the records with SQL.
+    Sql(console::Arguments),
+    /// Run a saved query, or list them.
+    Query(console::Arguments),
+    Erase(record::erase::Arguments),
     #[command(subcommand)]
-    Spool(crate::spool::Command),
-    Supersede(cache::SupersedeArgs),
-    SupersedeModel(cache::SupersedeModelArgs),
-    Tenant(tenant::Arguments),
-    Token(token::Arguments),
+    Hold(record::hold::Command),
+    /// Show and delete what is due under the retention rules.
+    Retention(console::Arguments),
+    /// Show and change retention rules, webhooks and other settings.
+    Settings(console::Arguments),
+
+    Evidence(audit::EvidenceArgs),
     Verify(verify::Arguments),
+    Auditlog(audit::AuditlogArgs),
+    #[command(subcommand)]
+    Prove(audit::ProveCommand),
+    /// Audit or watch a whole ledger, as an outsider does.
+    #[command(subcommand, after_long_help = candor_audit::EXIT_STATUS)]
+    Audit(audit::AuditCommand),
+
+    #[cfg(feature = "server")]
+    Doctor(doctor::Arguments),
+    /// Create, list and verify backups.
+    #[command(subcommand)]
+    Backup(backup::Command),
+    #[cfg(feature = "server")]
+    Restore(restore::Arguments),
+    Token(token::Arguments),
+    Role(role::Arguments),
+    /// Show a cluster's status, and manage its members.
+    Cluster(cluster::Arguments),
+    /// Deploy a cluster, run its services, and manage keys and tenants.
+    #[command(subcommand)]
+    Ops(ops::Command),
+    #[cfg(feature = "server")]
+    Dev(dev::Arguments),
 }
 
-/// Generate a shell completion script.
-#[derive(Args)]
-#[command(after_help = "\
-Examples:
-  candor completions bash > ~/.local/share/bash-completion/completions/candor
-  candor completions zsh > ~/.zfunc/_candor    # any directory in $fpath
-  candor completions fish > ~/.config/fish/completions/candor.fish")]
-struct CompletionsArgs {
-    /// Shell to generate the script for.
-    shell: Shell,
+/// Returns the definition of the whole command line.
+pub(crate) fn command() -> clap::Command {
+    let root = former::hide_superseded(Arguments::command());
+    let template = help::template(&root);
+    root.help_template(template)
 }
 
-/// Generate a man page for each command.
-#[derive(Args)]
-struct ManPagesArgs {
-    /// Output directory, such as `~/.local/share/man/man1`. Created if missing.
-    #[arg(value_name = "DIR")]
-    folder: PathBuf,
+fn try_parse(argv: &[OsString]) -> Result<Arguments, clap::Error> {
+    let root = command();
+    let argv = console::escape_arguments(&root, former::respell(argv.to_vec()));
+    Arguments::from_arg_matches_mut(&mut root.try_get_matches_from(argv)?)
 }
 
 /// Parses the command line, or prints a usage error and exits.
@@ -145,7 +112,7 @@ struct ManPagesArgs {
 /// it.
 pub(crate) fn parse() -> Arguments {
     let argv: Vec<OsString> = std::env::args_os().collect();
-    let error = match Arguments::try_parse_from(&argv) {
+    let error = match try_parse(&argv) {
         Ok(arguments) => return arguments,
         Err(error) => error,
     };
@@ -153,7 +120,7 @@ pub(crate) fn parse() -> Arguments {
     let Some((file, rewritten)) = rewrite_output_flag(&argv) else {
         error.exit()
     };
-    match Arguments::try_parse_from(rewritten) {
+    match try_parse(&rewritten) {
         Ok(arguments) if is_path(&file) => arguments,
         Ok(_) => {
             drop(error.print());
@@ -201,83 +168,49 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let output = arguments.output;
     match arguments.command {
         #[cfg(feature = "server")]
-        Command::Anchor(args) => anchor::run(&args, output),
-        Command::Attest(args) => audit::attest(&args, output),
-        Command::Audit(command) => Ok(candor_audit::run(&command, output.into())),
-        Command::Auditlog(args) => audit::auditlog(&args, output),
-        Command::Backup(command) => backup::run(&command, output),
-        Command::Batch(args) => cache::batch::run(&args),
-        Command::Certs(command) => certs::run(&command),
-        Command::Checkpoint(args) => audit::checkpoint(&args, output),
-        Command::Cluster(args) => cluster::run(args, output),
-        Command::Completions(args) => completions(&args),
-        #[cfg(feature = "server")]
-        Command::Config(command) => config::run(&command),
-        #[cfg(feature = "server")]
-        Command::Dev(args) => dev::run(&args),
-        #[cfg(feature = "server")]
-        Command::Doctor(args) => doctor::run(&args, output),
-        Command::Erase(args) => record::erase::run(&args, output),
+        Command::Serve(args) => serve::run(args, output),
+        Command::Record(command) => record::run(&command, output),
+        Command::Model(command) => model::run(command, output),
         #[cfg(feature = "server")]
         Command::Gateway(args) => gateway::run(args, output),
-        Command::Evidence(args) => audit::evidence(&args, output),
-        Command::Export(args) => audit::export::run(&args, output),
-        #[cfg(feature = "server")]
-        Command::Feed(args) => feed::run(&args, output),
-        Command::Get(args) => cache::get(&args, output),
-        #[cfg(feature = "server")]
-        Command::Health(args) => node::health::run(&args),
-        #[cfg(feature = "server")]
-        Command::Init(args) => init::run(args, output),
-        Command::Keys(command) => keys::run(command, output),
-        Command::Mandate(command) => crate::mandate::run(&command, output),
-        Command::ManPages(args) => man_pages(&args),
         #[cfg(feature = "server")]
         Command::Mcp(args) => mcp::run(args),
-        Command::Model(command) => model::run(&command, output),
-        #[cfg(feature = "server")]
-        Command::Node(args) => node::run(&args, output),
-        Command::Receipt(args) => audit::receipt::run(&args, output),
-        Command::Record(command) => record::run(&command, output),
-        Command::Reinstate(args) => cache::reinstate(&args, output),
-        Command::Replay(args) => replay::run(&args, output),
-        #[cfg(feature = "server")]
-        Command::Restore(args) => crate::restore::run(args, output),
-        Command::Revoke(args) => cache::revoke(&args, output),
-        #[cfg(feature = "server")]
-        Command::Serve(args) => serve::run(args, output),
-        Command::Set(args) => cache::set(&args, output),
-        #[cfg(feature = "server")]
-        Command::Spool(command) => crate::spool::run(&command, output),
-        Command::Supersede(args) => cache::supersede(&args, output),
-        Command::SupersedeModel(args) => cache::supersede_model(&args, output),
-        Command::Role(args) => crate::role::run(&args, output),
-        Command::Tenant(args) => tenant::run(&args, output),
-        Command::Token(args) => token::run(&args, output),
+        Command::Cache(command) => cache::run(&command, output),
+
+        Command::Report(args) => args.run("candor", &["report"], output),
+        Command::Findings(args) => args.run("candor", &["findings"], output),
+        Command::Sql(args) => args.run("candor", &["sql"], output),
+        Command::Query(args) => args.run("candor", &["query"], output),
+        Command::Erase(args) => record::erase::run(&args, output),
+        Command::Hold(command) => record::hold::run(&command, output),
+        Command::Retention(args) => args.run("candor", &["retention"], output),
+        Command::Settings(args) => args.run("candor", &["settings"], output),
+
+        Command::Evidence(args) => audit::evidence(&args, output),
         Command::Verify(args) => Ok(verify::run(args, output)),
+        Command::Auditlog(args) => audit::auditlog(&args, output),
+        Command::Prove(command) => command.run(output),
+        Command::Audit(command) => command.run(output),
+
+        #[cfg(feature = "server")]
+        Command::Doctor(args) => doctor::run(&args, output),
+        Command::Backup(command) => backup::run(&command, output),
+        #[cfg(feature = "server")]
+        Command::Restore(args) => restore::run(args, output),
+        Command::Token(args) => token::run(args, output),
+        Command::Role(args) => role::run(&args, output),
+        Command::Cluster(args) => cluster::run(args, output),
+        Command::Ops(command) => ops::run(command, output),
+        #[cfg(feature = "server")]
+        Command::Dev(args) => dev::run(&args),
     }
 }
 
-/// Runs `candor completions`.
-fn completions(args: &CompletionsArgs) -> anyhow::Result<ExitCode> {
-    let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut Arguments::command(), "candor", &mut script);
-    write_data(&script)?;
-    Ok(ExitCode::SUCCESS)
-}
-
-/// Runs `candor man-pages`.
-fn man_pages(args: &ManPagesArgs) -> anyhow::Result<ExitCode> {
-    let folder = &args.folder;
-    std::fs::create_dir_all(folder)
-        .and_then(|()| clap_mangen::generate_to(Arguments::command(), folder))
-        .with_context(|| format!("cannot write to `{}`", folder.display()))?;
-    Ok(ExitCode::SUCCESS)
-}
-
+/// For the reference and the man page. The help leaves it out, to fit on a screen.
 const NOTES: &str = "\
 Configuration:
-  The client configuration is the first of --config, $CANDOR_CONFIG and ./.candor-dev/client.toml.
+  Commands use the first of --config, $CANDOR_CONFIG, ./.candor-dev/client.toml and ./ledger.
+  In a ledger's directory they choose the token that they need, unless you name one of its files.
   Nodes at https:// addresses are verified with --ca, the configured `ca_file`, or $CANDOR_CA_FILE.
   Data is written to standard output, and everything else to standard error.
 
@@ -286,9 +219,9 @@ Exit status:
   1  failure, rejection by the ledger's rules, or a verification error; if the log contradicts
      itself, the proof is saved to the file named in the error
   2  usage error
-  3  cache miss in `get` or `batch`; with --as-of, no result existed then or its value is no
+  3  cache miss in `cache get` or `batch`; with --as-of, no result existed then or its value is no
      longer stored; in other commands, archived entries could not be read
-  4  the receiver of `feed` rejected records
+  4  the receiver of `ops feed` rejected records
   `candor verify` and `candor audit` have their own exit statuses.";
 
 #[cfg(all(test, feature = "server"))]

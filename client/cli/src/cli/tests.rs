@@ -2,13 +2,14 @@
 #![allow(clippy::unwrap_used, reason = "test")]
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 
 use candor_audit::EXIT_STATUS;
-use clap::{ArgMatches, Command, CommandFactory as _};
+use clap::{ArgMatches, Command};
 use clap_markdown::MarkdownOptions;
 
-use super::Arguments;
 use super::help::GROUPS;
+use super::{command, former};
 
 const HEADER: &str = "\
 # `candor` command reference
@@ -17,6 +18,7 @@ const HEADER: &str = "\
 
 Every command and flag of `candor`, as printed by `--help`. The options of a command group, such as
 `candor cluster`, also apply to its subcommands, and `--output` applies to all commands.
+The flags of reports, findings, SQL, retention and settings are on [a page of their own](cli-console.md).
 
 ";
 
@@ -74,13 +76,17 @@ fn list_exit_statuses_once(page: &str) -> String {
     format!("{page}\n## Exit status of a verification\n\n{block}\n")
 }
 
+fn respelled(line: &str) -> Vec<OsString> {
+    former::respell(line.split_whitespace().map(OsString::from).collect())
+}
+
 fn parse(line: &str) -> Result<ArgMatches, clap::Error> {
-    Arguments::command().try_get_matches_from(line.split_whitespace())
+    command().try_get_matches_from(respelled(line))
 }
 
 #[test]
 fn the_reference_page_is_up_to_date() {
-    let command = fence_after_help(Arguments::command());
+    let command = fence_after_help(command());
     let options = MarkdownOptions::new().show_footer(false);
     let page = clap_markdown::help_markdown_command_custom(&command, &options);
     let (_, body) = page.split_once("**Command Overview:**\n\n").unwrap();
@@ -101,7 +107,7 @@ fn the_reference_page_is_up_to_date() {
 
 #[test]
 fn the_help_lists_every_command_once_under_a_task_and_recording_first() {
-    let root = Arguments::command();
+    let root = command();
     let mut commands: Vec<_> = root.get_subcommands().map(Command::get_name).collect();
     commands.sort_unstable();
     let mut grouped = GROUPS.map(|(_, names)| names).concat();
@@ -112,8 +118,10 @@ fn the_help_lists_every_command_once_under_a_task_and_recording_first() {
     for flag in ["-h", "--help"] {
         let help = parse(&format!("candor {flag}")).unwrap_err().to_string();
         assert!(help.starts_with("Record "), "{help}");
+        assert!(help.lines().count() <= 40, "{help}");
+        assert!(help.lines().all(|line| line.len() <= 100), "{help}");
         let (_, list) = help.split_once("\nRecord:\n").unwrap();
-        let (list, _) = list.split_once("\nOptions:\n").unwrap();
+        let (list, _) = list.split_once("\nStart with").unwrap();
         let listed = list
             .lines()
             .filter_map(|line| line.strip_prefix("  "))
@@ -124,7 +132,7 @@ fn the_help_lists_every_command_once_under_a_task_and_recording_first() {
 
 #[test]
 fn the_examples_in_the_help_are_valid_command_lines() {
-    let root = Arguments::command();
+    let root = command();
     let mut commands = vec![&root];
     let mut count = 0;
     while let Some(command) = commands.pop() {
@@ -181,5 +189,69 @@ fn old_flag_names_are_hidden_aliases_of_the_new_ones() {
         "candor cluster policy --present-only",
     ] {
         assert!(parse(incomplete).is_err(), "{incomplete}");
+    }
+}
+
+/// Each line has a command of 0.3.0, the command that does its work today, and its flags. A flag that
+/// takes a value ends in `=`.
+#[test]
+fn every_released_command_and_flag_reaches_the_same_action() {
+    let mut root = command();
+    root.build();
+    let lines = include_str!("released.txt").lines();
+    assert!(lines.clone().count() > 90);
+
+    for line in lines {
+        let [former, today, flags] = line.split('|').collect::<Vec<_>>().try_into().unwrap();
+        for start in [
+            "candor",
+            "candor help",
+            "candor --output json",
+            "candor --output=json",
+        ] {
+            // A later word that is also a command's name stays as it is.
+            let expected = format!("{start} {today} get");
+            let expected: Vec<_> = expected.split_whitespace().collect();
+            assert_eq!(respelled(&format!("{start} {former} get")), expected);
+        }
+
+        let action = today.split_whitespace().fold(&root, |group, name| {
+            group.find_subcommand(name).expect(line)
+        });
+        for flag in flags.split_whitespace() {
+            let name = flag.trim_end_matches('=');
+            let argument = action.get_arguments().find(|argument| {
+                argument.get_long() == Some(name)
+                    || argument
+                        .get_short()
+                        .is_some_and(|short| short.to_string() == name)
+                    || argument
+                        .get_all_aliases()
+                        .unwrap_or_default()
+                        .contains(&name)
+            });
+            let takes_value = argument.map(|argument| argument.get_action().takes_values());
+            assert_eq!(takes_value, Some(flag.ends_with('=')), "{former}{flag}");
+        }
+    }
+}
+
+#[test]
+fn the_console_gets_all_of_its_arguments_and_the_requests_for_help() {
+    for (typed, expected) in [
+        ("sql --output csv x", "sql -- --output csv x"),
+        (
+            "--output json model drift -h",
+            "--output json model drift -- -h",
+        ),
+        ("help retention run", "retention -- run --help"),
+        ("record show report", "record show report"),
+    ] {
+        let argv = respelled(&format!("candor {typed}"));
+        assert!(super::try_parse(&argv).is_ok(), "{typed}");
+        assert_eq!(
+            crate::console::escape_arguments(&command(), argv),
+            respelled(&format!("candor {expected}"))
+        );
     }
 }

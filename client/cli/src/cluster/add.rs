@@ -74,7 +74,7 @@ pub(super) async fn join(cluster: &Cluster, address: &str) -> anyhow::Result<Joi
     let joining = cluster.operator(address)?;
     let identity = fetch_identity(&joining, address, start_deadline(cluster)).await?;
     if !identity.has_log_keys {
-        bail!("the new node has no log keys: run `candor keys install`, then restart it");
+        bail!("the new node has no log keys: run `candor ops keys install`, then restart it");
     }
 
     let in_force = leader.identity().await?.keyset_id;

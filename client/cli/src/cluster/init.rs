@@ -38,7 +38,7 @@ pub(super) async fn init(cluster: &Cluster, former: Option<Former>) -> anyhow::R
         .is_some_and(|former| former.origin == keys.origin())
     {
         bail!(
-            "a ledger that replaces another needs a new origin: run `candor keys generate \
+            "a ledger that replaces another needs a new origin: run `candor ops keys generate \
              --origin`"
         );
     }

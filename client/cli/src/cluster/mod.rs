@@ -126,7 +126,7 @@ Example:
     /// Complete a restore or a recovery: add the other nodes, and update the trust policy.
     ///
     /// The recovered node and the new ones must be running. If the policy is that of a deployment,
-    /// `candor init` then hands it to every host.
+    /// `candor ops init` then hands it to every host.
     Recover {
         /// The policy from before the loss. It is replaced, and kept as `FILE.before-recovery`.
         #[arg(long, value_name = "FILE")]

@@ -88,8 +88,8 @@ fn render_deployment(trust: &Path) -> anyhow::Result<()> {
     init.args(["init", "--folder"]).arg(deployment);
     let status = init.stdout(std::io::stderr()).status();
     ensure!(
-        status.context("cannot run `candor init`")?.success(),
-        "the cluster is recovered and the policy is written, but `candor init` failed"
+        status.context("cannot run `candor ops init`")?.success(),
+        "the cluster is recovered and the policy is written, but `candor ops init` failed"
     );
     Ok(())
 }

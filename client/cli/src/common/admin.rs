@@ -1,4 +1,4 @@
-//! The flags and the output that `candor tenant` and `candor token` share.
+//! The flags and the output that `candor ops tenant` and `candor token` share.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -23,6 +23,13 @@ pub(crate) struct AdminFlags {
 }
 
 impl AdminFlags {
+    /// See [`Connection::prefer`].
+    pub(crate) fn prefer(&mut self, name: &str) {
+        if self.token_file.is_none() {
+            self.connection.prefer(name);
+        }
+    }
+
     /// Returns the configuration, without the files that another process may be using.
     pub(crate) fn settings(&self) -> anyhow::Result<Config> {
         let mut settings = self.connection.settings()?;

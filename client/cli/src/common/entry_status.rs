@@ -29,7 +29,7 @@ pub(crate) fn recorded_text(recorded: &Recorded) -> String {
     let seq = recorded.seq();
     match &recorded.sealed {
         None => format!(
-            "entry      {seq}, committed but not sealed yet; get the proof with `candor receipt {seq}`"
+            "entry      {seq}, committed but not sealed yet; get the proof with `candor prove receipt {seq}`"
         ),
         Some(sealed) => {
             format!(

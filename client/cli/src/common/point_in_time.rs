@@ -26,7 +26,7 @@ pub(crate) fn parse_moment(text: &str) -> Result<Moment, String> {
     })
 }
 
-/// Prints the result of `candor get --as-of`.
+/// Prints the result of `candor cache get --as-of`.
 pub(crate) fn print(
     lookup: &PastLookup,
     out: Option<&Path>,

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use candor_client::{Client, ClientBuilder, Config, Error, KeyError, TlsFiles, find_config};
+use candor_client::owner::{find_config, other_config};
+use candor_client::{Client, ClientBuilder, Config, Error, KeyError, TlsFiles};
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::Fingerprint;
 pub(crate) use candor_services::files::read_text;
@@ -17,8 +18,8 @@ use crate::common::{duration, local_ledger};
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
-    /// Client configuration file (endpoints, tenant, token, trust policy), or a ledger's directory. Default:
-    /// `$CANDOR_CONFIG`, then `./.candor-dev/client.toml`.
+    /// A ledger's directory, or a client configuration file. Default: `$CANDOR_CONFIG`, then
+    /// `./.candor-dev/client.toml`, then `./ledger`.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Timeout for a request, including retries. Default: `timeout_ms` in the configuration.
@@ -86,6 +87,13 @@ impl TlsFlags {
 }
 
 impl Connection {
+    /// Switches to this configuration of a ledger's directory, unless the user has chosen one.
+    pub(crate) fn prefer(&mut self, name: &str) {
+        if let Some(file) = other_config(self.config.as_deref(), name) {
+            self.config = Some(file);
+        }
+    }
+
     /// Reads the client configuration and applies `--timeout`.
     pub(crate) fn settings(&self) -> anyhow::Result<Config> {
         let mut config = Config::read(&self.file()?)?;

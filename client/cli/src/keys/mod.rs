@@ -1,4 +1,4 @@
-//! `candor keys`: manages keys and tokens. Secrets are written to files with mode 0600 and never
+//! `candor ops keys`: manages keys and tokens. Secrets are written to files with mode 0600 and never
 //! printed, except for a new token when `--out` is not given.
 
 use std::path::{Path, PathBuf};
@@ -31,8 +31,8 @@ pub(crate) enum Command {
     /// Generate a key file for the log, an auditor or a tenant.
     #[command(after_help = "\
 Examples:
-  candor keys generate --origin ledger.example.com/audit --out log.key
-  candor keys generate --purpose tenant --tenant acme --out tenant.key")]
+  candor ops keys generate --origin ledger.example.com/audit --out log.key
+  candor ops keys generate --purpose tenant --tenant acme --out tenant.key")]
     Generate {
         /// Kind of key to generate.
         #[arg(long, value_enum, default_value = "log")]
@@ -103,7 +103,7 @@ pub(crate) enum Purpose {
     Tenant,
 }
 
-/// Runs `candor keys`.
+/// Runs `candor ops keys`.
 pub(crate) fn run(command: Command, output: Output) -> anyhow::Result<ExitCode> {
     match command {
         Command::Generate {

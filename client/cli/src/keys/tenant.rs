@@ -1,4 +1,4 @@
-//! `candor keys tenant`: a tenant's key ring, and its register in the ledger.
+//! `candor ops keys tenant`: a tenant's key ring, and its register in the ledger.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -237,7 +237,7 @@ async fn retire(client: &Client, id: String) -> anyhow::Result<String> {
     let headline = format!("retired tenant key {id}");
     if register.key(&id).is_none() {
         let id = escaped(&id);
-        bail!("tenant key `{id}` is not registered: `candor keys tenant show` lists the keys");
+        bail!("tenant key `{id}` is not registered: `candor ops keys tenant show` lists the keys");
     }
     if !register.is_usable(&id) {
         return Ok(headline);
@@ -247,7 +247,7 @@ async fn retire(client: &Client, id: String) -> anyhow::Result<String> {
     let is_other_usable_key = |key: &RegisteredKey| key.id != id && register.is_usable(&key.id);
     ensure!(
         own.is_none_or(|own| own.id() != id) && register.keys().iter().any(is_other_usable_key),
-        "tenant key `{id}` is the one that writes: run `candor keys tenant rotate` first"
+        "tenant key `{id}` is the one that writes: run `candor ops keys tenant rotate` first"
     );
 
     let mut change = Change::default();
@@ -263,7 +263,7 @@ fn write_auditor_ring(
 ) -> anyhow::Result<ExitCode> {
     let (path, wrapping) = match ring {
         Some(path) => (path, Wrapping::default()),
-        None => configured_ring(&candor_client::find_config(config)?)?,
+        None => configured_ring(&candor_client::owner::find_config(config)?)?,
     };
     let ring = read_ring(&path, &wrapping)?;
     write_secret(out, &ring.for_auditor().to_secret_text())?;
@@ -381,6 +381,6 @@ fn configured_ring(config: &Path) -> anyhow::Result<(PathBuf, Wrapping)> {
         wrap_setting: "tenant_key_wrap_command",
     };
     let problem = "the configuration has no `tenant_key_file`: set it to the tenant's key ring, or \
-                   to a first key from `candor keys generate --purpose tenant`";
+                   to a first key from `candor ops keys generate --purpose tenant`";
     Ok((path.ok_or_else(|| Usage(problem.to_owned()))?, wrapping))
 }

@@ -27,7 +27,7 @@ use crate::common::session::read_text;
 #[derive(Args)]
 #[command(after_help = "\
 Example:
-  candor keys token --file tokens --tenant acme --actor billing --out billing.token")]
+  candor ops keys token --file tokens --tenant acme --actor billing --out billing.token")]
 pub(crate) struct TokenArgs {
     /// Token file to append to.
     #[arg(long)]
@@ -63,7 +63,7 @@ pub(crate) struct TokenArgs {
 /// Revoke tokens by removing them from a token file.
 ///
 /// Running nodes reload a changed token file within a second or two. Run this on every node's file,
-/// or use `candor cluster revoke-token` to revoke on all nodes at once.
+/// or use `candor token revoke` to revoke on all nodes at once.
 #[derive(Args)]
 pub(crate) struct RevokeArgs {
     /// Token file to edit.

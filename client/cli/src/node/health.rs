@@ -1,4 +1,4 @@
-//! `candor health`: a health check for the local node, or for another of our servers.
+//! `candor ops health`: a health check for the local node, or for another of our servers.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -9,8 +9,9 @@ use candor_ledger::escape::escaped;
 use candor_runtime::client;
 use clap::Args;
 use reqwest::Url;
+use serde_json::json;
 
-use crate::common::output::write_line;
+use crate::common::output::Output;
 use crate::common::session::block_on;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,8 +24,8 @@ const REASONS_LEN_MAX: usize = 8 << 10;
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
-  candor health --config node.toml
-  candor health --url https://localhost:7480/readyz --ca ca.crt")]
+  candor ops health --config node.toml
+  candor ops health --url https://localhost:7480/readyz --ca ca.crt")]
 pub(crate) struct Arguments {
     /// Configuration file that the node runs with.
     #[arg(long, value_name = "FILE", required_unless_present = "url")]
@@ -37,8 +38,8 @@ pub(crate) struct Arguments {
     ca: Option<PathBuf>,
 }
 
-/// Runs `candor health`.
-pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
+/// Runs `candor ops health`.
+pub(crate) fn run(arguments: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     let problems = block_on(async {
         if let Some(config) = &arguments.config {
             return Ok(candor_node::process::check_ready(config).await?);
@@ -47,11 +48,13 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         check_url(url, arguments.ca.as_deref()).await
     })?;
 
+    let reasons: Vec<_> = problems.iter().flat_map(|text| text.lines()).collect();
+    let fields = json!({ "ready": problems.is_none(), "reasons": reasons });
     let (text, code) = match problems {
         None => ("ready".to_owned(), ExitCode::SUCCESS),
         Some(reasons) => (reasons.trim_end().to_owned(), ExitCode::FAILURE),
     };
-    write_line(text.as_bytes())?;
+    output.print(fields, || text)?;
     Ok(code)
 }
 

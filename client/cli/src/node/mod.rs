@@ -1,4 +1,4 @@
-//! `candor node`: runs a server process, or recovers a stopped node.
+//! `candor ops node`: runs a server process, or recovers a stopped node.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -20,7 +20,7 @@ pub(crate) mod health;
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub(crate) struct Arguments {
-    /// Node configuration file. `candor config example` prints one.
+    /// Node configuration file. `candor ops config example` prints one.
     #[arg(long, value_name = "FILE", required = true)]
     config: Option<PathBuf>,
     /// Also stop when standard input closes, so that the node cannot outlive its parent process.
@@ -50,7 +50,7 @@ struct RecoverArgs {
     force_new_cluster: bool,
 }
 
-/// Runs `candor node`.
+/// Runs `candor ops node`.
 pub(crate) fn run(arguments: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     if let Some(Offline::Recover(args)) = &arguments.offline {
         return block_on(recover(args, output));

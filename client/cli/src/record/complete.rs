@@ -46,7 +46,7 @@ pub(super) struct EvidenceArgs {
     /// Account only for these positions in the ledger, inclusive, such as 0..499999 or 500000.. .
     #[arg(long, value_name = "FROM..TO", requires = "evidence", value_parser = parse_entries)]
     entries: Option<RangeInclusive<Seq>>,
-    /// The index service of `candor anchor`. Default: `$CANDOR_INDEX`, then `index` in the client
+    /// The index service of `candor ops anchor`. Default: `$CANDOR_INDEX`, then `index` in the client
     /// configuration.
     #[arg(long, value_name = "URL", requires = "evidence")]
     index: Option<String>,
@@ -177,7 +177,7 @@ impl EvidenceArgs {
         let missing = || {
             Usage(format!(
                 "the index service is unknown: set `index` in the client configuration, --index or \
-                 ${INDEX_VARIABLE} to the address in `[index] listen` of `candor anchor`"
+                 ${INDEX_VARIABLE} to the address in `[index] listen` of `candor ops anchor`"
             ))
         };
         Ok(self

@@ -18,7 +18,7 @@ use crate::common::entry_status::{recorded_json, recorded_text};
 use crate::common::output::{self, Lines, Output};
 use crate::common::session::{self, Connection, LostKeys};
 
-/// Permanently erase the contents of a decision or a person, or a cached output, from all nodes.
+/// Permanently erase the contents of a case or a person, or a cached output.
 ///
 /// For a decision or a person, this also erases the cached outputs of their calls, and then lists
 /// what remains and why. Records that still wait in a gateway's journal or in a spool reach the

@@ -22,6 +22,7 @@ use crate::common::session::{self, Connection};
 mod complete;
 pub(crate) mod erase;
 mod find;
+pub(crate) mod hold;
 mod import;
 mod phrase;
 mod retract;
@@ -36,6 +37,10 @@ pub(crate) enum Command {
     Read(ReadArgs),
     Retract(retract::Arguments),
     Show(show::Arguments),
+    /// Show or send the records that wait in a spool of Python's buffered mode.
+    #[cfg(feature = "server")]
+    #[command(subcommand)]
+    Spool(crate::spool::Command),
 }
 
 /// Add a record about a decision or a model.
@@ -99,6 +104,8 @@ pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode>
         Command::Read(args) => read(args, output),
         Command::Retract(args) => retract::run(args, output),
         Command::Show(args) => show::run(args, output),
+        #[cfg(feature = "server")]
+        Command::Spool(command) => crate::spool::run(command, output),
     }
 }
 
@@ -163,7 +170,7 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
         Ok((recorded, hold))
     })?;
     if let Some(change) = hold {
-        return print_hold(&change, output);
+        return hold::print_change(&change, output);
     }
 
     if args.schema.is_none() && !candor_records::is_known_kind(&args.kind) {
@@ -179,37 +186,6 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
             candor_records::names::display_subject(&recorded.entry.subject),
             recorded_text(&recorded)
         )
-    })
-}
-
-fn print_hold(change: &HoldChange, output: Output) -> anyhow::Result<ExitCode> {
-    for warning in &change.warnings {
-        eprintln!("warning: {warning}");
-    }
-
-    let waiting = change.waiting.iter().map(|erasure| {
-        json!({
-            "seq": erasure.seq.0,
-            "time": erasure.time.to_string(),
-            "person": erasure.person,
-            "roles": erasure.roles,
-            "reason": erasure.reason,
-            "approver": erasure.approver,
-        })
-    });
-    let mut fields = recorded_json(&change.recorded);
-    if let Some(fields) = fields.as_object_mut() {
-        fields.insert("waiting_erasures".to_owned(), waiting.collect());
-    }
-
-    output.print(fields, || {
-        let mut text = Lines::default();
-        text.push(format_args!("recorded   {}", change.recorded.entry.subject));
-        text.push(recorded_text(&change.recorded));
-        for erasure in &change.waiting {
-            text.push(format_args!("waiting    {erasure}"));
-        }
-        text.into_text()
     })
 }
 

@@ -1,4 +1,4 @@
-//! `candor tenant`: tenants, their usage and quotas, and their removal.
+//! `candor ops tenant`: tenants, their usage and quotas, and their removal.
 
 mod remove;
 mod size;
@@ -27,9 +27,9 @@ use crate::common::session;
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
-  candor tenant create globex --quota 50GiB --tenant-key globex.key
-  candor tenant list
-  candor tenant remove globex --export globex-export --approver dpo")]
+  candor ops tenant create globex --quota 50GiB --tenant-key globex.key
+  candor ops tenant list
+  candor ops tenant remove globex --export globex-export --approver dpo")]
 pub(crate) struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -78,7 +78,16 @@ enum Command {
     Remove(Box<remove::Arguments>),
 }
 
-pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(mut args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
+    let flags = match &mut args.command {
+        Command::Create { flags, .. }
+        | Command::List { flags }
+        | Command::Usage { flags, .. }
+        | Command::Quota { flags, .. } => flags,
+        Command::Remove(args) => &mut args.flags,
+    };
+    flags.prefer(candor_client::owner::OPERATOR);
+
     session::block_on(async {
         match &args.command {
             Command::Create {

@@ -1,4 +1,4 @@
-//! `candor tenant remove`: revokes a tenant's tokens, erases its data, and exports its entries.
+//! `candor ops tenant remove`: revokes a tenant's tokens, erases its data, and exports its entries.
 //!
 //! Each step starts from what the ledger says, so running the command again finishes an interrupted
 //! removal.
@@ -58,7 +58,7 @@ pub(super) struct Arguments {
     #[command(flatten)]
     anchors: AnchorArgs,
     #[command(flatten)]
-    flags: AdminFlags,
+    pub(super) flags: AdminFlags,
 }
 
 #[derive(Default)]

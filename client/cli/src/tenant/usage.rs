@@ -1,4 +1,4 @@
-//! `candor tenant list` and `candor tenant usage`.
+//! `candor ops tenant list` and `candor ops tenant usage`.
 
 use std::process::ExitCode;
 
@@ -67,7 +67,7 @@ pub(super) async fn find(client: &Client, name: &str) -> anyhow::Result<Tenant> 
         .await?
         .into_iter()
         .find(|tenant| tenant.name == name)
-        .with_context(|| format!("tenant `{name}` does not exist: see `candor tenant list`"))
+        .with_context(|| format!("tenant `{name}` does not exist: see `candor ops tenant list`"))
 }
 
 /// Waits until the figures are complete. A node takes about a second over each incomplete response.

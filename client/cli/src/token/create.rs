@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use candor_client::Caller;
 use candor_ledger::time::Micros;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use serde_json::Value;
 
 use super::describe;
@@ -20,6 +20,9 @@ use crate::common::output::Output;
 /// The ledger records the token's hash, so the token itself cannot be shown again.
 #[derive(Args)]
 pub(super) struct Arguments {
+    /// Who the token is for, which decides its rights.
+    #[arg(long = "for", value_name = "JOB", conflicts_with = "rights")]
+    job: Option<Job>,
     /// Actor name recorded in every entry that the token creates.
     #[arg(long)]
     actor: String,
@@ -55,7 +58,31 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "FILE", requires = "out")]
     tenant_key: Option<PathBuf>,
     #[command(flatten)]
-    flags: AdminFlags,
+    pub(super) flags: AdminFlags,
+}
+
+/// The usual holders of a token.
+#[derive(Clone, Copy, ValueEnum)]
+enum Job {
+    /// Adds and reads records, and cannot erase: `read,append`.
+    Application,
+    /// Reads everything of the tenant, writes reports, holds and erases: `audit,write`.
+    Officer,
+    /// Reads everything of the tenant, including prompts, and changes nothing: `audit`.
+    Auditor,
+    /// Runs the cluster and its backups, and creates any token: `operate,admin,audit-all,backup`.
+    Operator,
+}
+
+impl Job {
+    fn rights(self) -> &'static [&'static str] {
+        match self {
+            Self::Application => &["read", "append"],
+            Self::Officer => &["audit", "write"],
+            Self::Auditor => &["audit"],
+            Self::Operator => &["operate", "admin", "audit-all", "backup"],
+        }
+    }
 }
 
 pub(super) async fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
@@ -104,7 +131,10 @@ fn holder_from_flags(args: &Arguments, default_tenant: &str) -> Caller {
         .unwrap_or(default_tenant)
         .clone_into(&mut holder.tenant);
     holder.actor.clone_from(&args.actor);
-    holder.rights.clone_from(&args.rights);
+    holder.rights = match args.job {
+        Some(job) => job.rights().iter().map(ToString::to_string).collect(),
+        None => args.rights.clone(),
+    };
     holder.expires = args.expires.map(time_after);
     holder.rate = args.rate;
     holder.max_bytes = args.max_bytes;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use candor_client::Caller;
 use candor_client::access::messages::{Token, TokenStatus};
+use candor_client::owner;
 use candor_ledger::escape::escaped;
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -27,7 +28,7 @@ use crate::common::{duration, session};
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
-  candor token create --tenant acme --actor billing --out billing
+  candor token create --for application --actor billing --out billing
   candor token create --tenant acme --actor support-bot --rights gateway --expires 90d
   candor token revoke --tenant acme --actor billing")]
 pub(crate) struct Arguments {
@@ -86,7 +87,15 @@ enum Command {
     },
 }
 
-pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(mut args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
+    match &mut args.command {
+        Command::Create(args) => args.flags.prefer(owner::ADMINISTRATOR),
+        Command::Expire { flags, .. } | Command::Revoke { flags, .. } => {
+            flags.prefer(owner::ADMINISTRATOR)
+        }
+        Command::List { .. } | Command::Whoami { .. } => {}
+    }
+
     session::block_on(async {
         match &args.command {
             Command::Create(args) => create::run(args, output).await,
@@ -197,7 +206,7 @@ async fn list(
     {
         eprintln!(
             "warning: no token, not even a revoked one, is of the tenant `{}`: check the name \
-             with `candor tenant list`",
+             with `candor ops tenant list`",
             escaped(name)
         );
     }

@@ -45,7 +45,7 @@ fn with_another_limit(script: &str) -> String {
     let (usage_steps, remaining_steps) = script.split_once("# 7.").unwrap();
     let get = usage_steps
         .lines()
-        .rfind(|line| line.starts_with("candor get "));
+        .rfind(|line| line.starts_with("candor cache get "));
     let other = get.unwrap().replace("request.json", "other.json");
     format!(
         "{usage_steps}sed 's/\"max_tokens\": 9/\"max_tokens\": 900/' request.json > other.json\n\

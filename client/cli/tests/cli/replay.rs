@@ -1,4 +1,4 @@
-//! Kills the leader during `candor replay`. The replay must continue, no acknowledged request may
+//! Kills the leader during `candor cache replay`. The replay must continue, no acknowledged request may
 //! be lost, and the nodes must end up with identical files.
 
 use std::fs;

@@ -35,26 +35,26 @@ const CAUSE: &str = "UTF-16";
 /// Each file with a command that reads it. Commands marked `!` write entries or print times, so
 /// only their exit status is compared.
 const COMMANDS: &str = "
-    node-1.toml        candor config check node-1.toml
-    tokens             candor config check node-1.toml
-    log.key            candor keys export-public log.key
-    attest.key         candor keys export-public attest.key
-    attest.key       ! candor attest SUBJECT --finding proved --key attest.key
+    node-1.toml        candor ops config check node-1.toml
+    tokens             candor ops config check node-1.toml
+    log.key            candor ops keys export-public log.key
+    attest.key         candor ops keys export-public attest.key
+    attest.key       ! candor audit attest SUBJECT --finding proved --key attest.key
     operator.token     candor cluster policy --node NODE --token-file operator.token
     policy             candor cluster policy --node NODE --token-file operator.token --trust policy
     client.toml        candor auditlog SUBJECT
     service-a.token    candor auditlog SUBJECT
     policy             candor auditlog SUBJECT
     checkpoint.note    candor auditlog SUBJECT
-    kept.note        ! candor checkpoint --since kept.note
-    private.toml     ! candor get --config private.toml --request request.json FIELDS
-    tenant.key       ! candor get --config private.toml --request request.json FIELDS
-    request.json     ! candor get --request request.json FIELDS
-    prompt             candor get --prompt-file prompt --trim --model-name m FIELDS
-    trace.jsonl      ! candor replay trace.jsonl --config private.toml
-    certs/127.0.0.1/node.crt  candor config check tls.toml
-    certs/127.0.0.1/node.key  candor config check tls.toml
-    certs/127.0.0.1/ca.crt    candor config check tls.toml
+    kept.note        ! candor prove checkpoint --since kept.note
+    private.toml     ! candor cache get --config private.toml --request request.json FIELDS
+    tenant.key       ! candor cache get --config private.toml --request request.json FIELDS
+    request.json     ! candor cache get --request request.json FIELDS
+    prompt             candor cache get --prompt-file prompt --trim --model-name m FIELDS
+    trace.jsonl      ! candor cache replay trace.jsonl --config private.toml
+    certs/127.0.0.1/node.crt  candor ops config check tls.toml
+    certs/127.0.0.1/node.key  candor ops config check tls.toml
+    certs/127.0.0.1/ca.crt    candor ops config check tls.toml
     policy             candor-audit policy --check policy
     policy             candor-audit policy --export-c2sp policy
     policy             candor-audit verify evidence.json --trust policy --output json
@@ -85,14 +85,16 @@ async fn files_are_read_regardless_of_editor_changes_or_the_error_names_the_caus
     let fields = "--model-version 1 --hardware-class undisclosed";
     write_samples(root);
     for line in [
-        "candor certs init 127.0.0.1".to_owned(),
-        "candor keys generate --purpose attest --out attest.key".to_owned(),
-        "candor keys generate --purpose tenant --tenant acme --out tenant.key".to_owned(),
-        format!("candor set --ttl 1h --request request.json {fields} output"),
-        format!("candor set --ttl 1h --prompt 2+2? --model-name m {fields} output"),
-        format!("candor set --ttl 1h --config private.toml --request request.json {fields} output"),
-        "candor checkpoint --out kept.note".to_owned(),
-        "candor export --from 0 --out export".to_owned(),
+        "candor ops certs init 127.0.0.1".to_owned(),
+        "candor ops keys generate --purpose attest --out attest.key".to_owned(),
+        "candor ops keys generate --purpose tenant --tenant acme --out tenant.key".to_owned(),
+        format!("candor cache set --ttl 1h --request request.json {fields} output"),
+        format!("candor cache set --ttl 1h --prompt 2+2? --model-name m {fields} output"),
+        format!(
+            "candor cache set --ttl 1h --config private.toml --request request.json {fields} output"
+        ),
+        "candor prove checkpoint --out kept.note".to_owned(),
+        "candor prove range --from 0 --out export".to_owned(),
     ] {
         let output = run(&line);
         assert!(output.status.success(), "{line}: {}", output_text(&output));
@@ -144,7 +146,7 @@ async fn files_are_read_regardless_of_editor_changes_or_the_error_names_the_caus
     // A trailing newline changes the prompt's hash, and the miss explains that.
     fs::write(root.join("prompt"), "2+2?\n").unwrap();
     let missed = run(&format!(
-        "candor get --prompt-file prompt --model-name m {fields}"
+        "candor cache get --prompt-file prompt --model-name m {fields}"
     ));
     let words = output_text(&missed);
     assert_eq!(missed.status.code(), Some(3), "{words}");

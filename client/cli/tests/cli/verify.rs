@@ -66,17 +66,17 @@ async fn every_file_of_a_cluster_is_recognised_and_no_altered_one_passes() {
         r#"set -e; export CANDOR_CONFIG=client.toml; candor() {{ '{program}' "$@"; }}
         seq_of() {{ candor "$@" --output json | grep -m 1 '"seq"' | tr -dc 0-9; }}
         seq=$(seq_of record add loan-17 --field model=risk --field prediction=declined)
-        candor receipt $seq --out receipt --output json > receipt.json
-        candor keys generate --purpose attest --out attest.key
-        candor receipt $(seq_of attest decision:loan-17 --key attest.key) --out attestation
+        candor prove receipt $seq --out receipt --output json > receipt.json
+        candor ops keys generate --purpose attest --out attest.key
+        candor prove receipt $(seq_of attest decision:loan-17 --key attest.key) --out attestation
         candor record show loan-17 --evidence evidence --html page
         candor evidence renew evidence --out renewed
         candor auditlog decision:loan-17 --output json > auditlog.json
-        candor checkpoint --out checkpoint
+        candor prove checkpoint --out checkpoint
         mkdir anchors; cp checkpoint anchors/$(sed -n 's/^sealed \(.*\)T.*/\1/p' checkpoint).checkpoint
-        candor export --out export
-        candor feed --once --allow-hidden > feed
-        candor feed --once --allow-hidden --from $seq > later-feed
+        candor prove range --out export
+        candor ops feed --once --allow-hidden > feed
+        candor ops feed --once --allow-hidden --from $seq > later-feed
         sed s/service-a.token/backup.token/ client.toml > backup.toml
         candor backup create backup --config backup.toml"#
     );

@@ -92,7 +92,7 @@ def assert_complete(recipe: Recipe, server: OpenSearch) -> None:
     recipe.feed()
     documents = server.documents()
     lines = [it["line"] for it in documents if not it["size"]]
-    fed = recipe.run("candor feed --config feed.toml --once --no-checkpoints 2> /dev/null")
+    fed = recipe.run("candor ops feed --config feed.toml --once --no-checkpoints 2> /dev/null")
     assert lines == fed.split("\n")[: len(lines)]
     assert len(lines) == documents[-1]["size"]
     (recipe.folder / "stored.jsonl").write_text("".join(it["line"] + "\n" for it in documents))

@@ -75,7 +75,7 @@ class Recipe(recipes.Recipe):
         """The rows are the ledger's lines, each once, and rebuild the signed root."""
         self.feed()
         rows = self.sql("SELECT line FROM candor.entries ORDER BY seq").split("\n")
-        fed = self.run("candor feed --config feed.toml --once --no-checkpoints 2> /dev/null")
+        fed = self.run("candor ops feed --config feed.toml --once --no-checkpoints 2> /dev/null")
         assert rows == fed.split("\n")[: len(rows)]
         assert len(rows) == int(self.sql("SELECT max(size) FROM candor.checkpoints"))
         self.follow(self.verify)

@@ -1,4 +1,4 @@
-"""Tests `candor feed` against a real cluster. Set `$CANDOR` to the program."""
+"""Tests `candor ops feed` against a real cluster. Set `$CANDOR` to the program."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-//! The commands `candor-console alerts`.
+//! The commands `candor findings`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,6 +10,7 @@ use candor_ledger::escape::escaped;
 use candor_records::findings::{Action, Remedy};
 use candor_records::settings::Settings;
 use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray, UInt64Array};
+use serde_json::json;
 
 use super::Monitor;
 use super::delivery::{http_client, post};
@@ -19,6 +20,7 @@ use super::steps::{self, NOTE_MAX, StepDraft};
 use super::store::{Facts, FindingStatus, FindingStore};
 use crate::replica::Replica;
 use crate::sql::Engine;
+use crate::sql::output::Format;
 
 /// Returns a new signing secret.
 pub(crate) fn secret() -> String {
@@ -26,7 +28,12 @@ pub(crate) fn secret() -> String {
 }
 
 /// Sends a test message to each webhook.
-pub(crate) async fn test(client: &Client, folder: &Path, secrets: &Path) -> anyhow::Result<()> {
+pub(crate) async fn test(
+    client: &Client,
+    folder: &Path,
+    secrets: &Path,
+    format: Format,
+) -> anyhow::Result<()> {
     // A file's webhooks can be tried without a cluster.
     let recorded = Box::pin(client.settings()).await.unwrap_or_else(|error| {
         eprintln!("warning: cannot read the settings in the ledger: {error}");
@@ -49,16 +56,23 @@ pub(crate) async fn test(client: &Client, folder: &Path, secrets: &Path) -> anyh
         tenant: client.tenant(),
         address: "",
     };
+    let print = |name: &str, error: Option<String>| {
+        let text = match &error {
+            Some(error) => format!("{name}: failed: {error}"),
+            None => format!("{name}: delivered"),
+        };
+        format.print(&json!({ "webhook": name, "error": error }), &text);
+    };
     for (name, reason) in &unusable {
-        println!("{name}: failed: {reason}");
+        print(name, Some(reason.clone()));
     }
 
     let mut failed = unusable.len();
     for webhook in &webhooks {
         match post(&http_client(webhook)?, webhook, &messages.test(webhook)).await {
-            Ok(()) => println!("{}: delivered", webhook.name),
+            Ok(()) => print(&webhook.name, None),
             Err(failure) => {
-                println!("{}: failed: {:#}", webhook.name, failure.error);
+                print(&webhook.name, Some(format!("{:#}", failure.error)));
                 failed += 1;
             }
         }
@@ -88,6 +102,7 @@ pub(crate) async fn resolve(
     ids: &[String],
     remedy: Option<Remedy>,
     note: &str,
+    format: Format,
 ) -> anyhow::Result<()> {
     ensure!(
         (1..=NOTE_MAX).contains(&note.trim().chars().count()),
@@ -107,7 +122,7 @@ pub(crate) async fn resolve(
     let monitor = current_findings(replica, engine, folder).await?;
     let caller = replica.client.caller().await?;
     let actor = caller.map(|caller| caller.actor).unwrap_or_default();
-    let drafts = closing_steps(&monitor.store(), ids, &actor, &draft)?;
+    let drafts = closing_steps(&monitor.store(), ids, &actor, &draft, format)?;
 
     let results = steps::record(&replica.client, &drafts).await?;
     let mut first_error = None;
@@ -115,13 +130,17 @@ pub(crate) async fn resolve(
         match result {
             Ok(recorded) => {
                 let summary = escaped(&facts.summary);
-                println!(
-                    "{}: closed in entry {}. {summary}",
-                    facts.id, recorded.entry.seq
+                let seq = recorded.entry.seq.0;
+                format.print(
+                    &json!({ "id": facts.id, "closed": true, "entry": seq }),
+                    &format!("{}: closed in entry {seq}. {summary}", facts.id),
                 );
             }
             Err(error) => {
-                println!("{}: not confirmed.", facts.id);
+                format.print(
+                    &json!({ "id": facts.id, "closed": false }),
+                    &format!("{}: not confirmed.", facts.id),
+                );
                 first_error.get_or_insert(error);
             }
         }
@@ -135,17 +154,21 @@ fn closing_steps(
     ids: &[String],
     actor: &str,
     draft: &StepDraft,
+    format: Format,
 ) -> anyhow::Result<Vec<(Facts, StepDraft)>> {
     let mut drafts = Vec::new();
     for id in ids.iter().collect::<BTreeSet<_>>() {
         let status = store.find(id).with_context(|| {
             format!(
-                "there is no finding `{}`, so nothing was recorded: see `alerts list`",
+                "there is no finding `{}`, so nothing was recorded: see `candor findings list`",
                 escaped(id)
             )
         })?;
         if status.lifecycle.closed_by.is_some() {
-            println!("{id}: already closed.");
+            format.print(
+                &json!({ "id": id, "closed": true }),
+                &format!("{id}: already closed."),
+            );
         } else {
             store.require_may_close(actor, &status.finding.facts)?;
             drafts.push((status.finding.facts.clone(), draft.clone()));

@@ -329,7 +329,9 @@ async fn append(client: &Client, record: NewRecord) -> anyhow::Result<u64> {
         && !caller.may("append")
         && !caller.may("write")
     {
-        bail!("the console's token lacks the right `append`");
+        bail!(
+            "the console's token lacks the right `append`: create one with `candor token create --rights audit,append`"
+        );
     }
 
     let client = client

@@ -291,7 +291,7 @@ impl WebhookTable {
             .transpose()?;
         ensure!(
             secrets.is_some() || self.format == MessageFormat::Slack,
-            "it needs a `secret_file`: `candor-console alerts secret` prints a new secret"
+            "it needs a `secret_file`: `candor findings secret` prints a new secret"
         );
 
         let kinds: Vec<_> = match self.kinds {

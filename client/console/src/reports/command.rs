@@ -15,6 +15,7 @@ use super::{ReportArgs, Sources};
 use crate::REPORT_LIMITS;
 use crate::replica::Replica;
 use crate::sql::Engine;
+use crate::sql::output::Format;
 
 /// A temporary file that the first write creates. Most reports need none.
 struct LazyFile<'p> {
@@ -28,6 +29,7 @@ pub(crate) async fn run(
     config: &Path,
     args: ReportArgs,
     out: &Path,
+    format: Format,
 ) -> anyhow::Result<()> {
     replica.refresh().await?;
     let sources = Sources {
@@ -72,6 +74,17 @@ pub(crate) async fn run(
         );
     }
     eprintln!("{}", report.verdict.for_author());
+
+    if matches!(format, Format::Json) {
+        let fields = serde_json::json!({
+            "file": out.to_string_lossy(),
+            "case_file": report.has_case_file.then(|| case_file.to_string_lossy()),
+            "outcome": report.verdict.outcome.as_str(),
+            "answer": report.verdict.answer,
+            "warnings": report.warnings,
+        });
+        println!("{fields}");
+    }
     Ok(())
 }
 

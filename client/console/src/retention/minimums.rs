@@ -127,11 +127,11 @@ impl Minimum {
         let (name, days) = self.rule.days()?;
         let end = match self.until {
             Some(until) => format_time(until),
-            None if is_in_file => format!(
-                "{DELAY_DAYS} days after an administrator runs `candor-console settings import`"
-            ),
+            None if is_in_file => {
+                format!("{DELAY_DAYS} days after an administrator runs `candor settings import`")
+            }
             None => format!(
-                "{DELAY_DAYS} days after a second administrator confirms the change, on the Retention page or with `candor-console settings confirm`"
+                "{DELAY_DAYS} days after a second administrator confirms the change, on the Retention page or with `candor settings confirm`"
             ),
         };
         let period = pluralize(days, "day");

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 
 mod answers;
+pub(crate) mod command;
 mod due;
 pub(crate) mod early;
 mod examined;
@@ -30,6 +31,7 @@ mod tests;
 
 use crate::replica::filter::{Filter, KeyColumn};
 use crate::replica::{CheckResult, Replica, Snapshot};
+use crate::sql::output::Format;
 use crate::sql::{Tables, number, seq_condition};
 use examined::{ExaminedSegments, contents_filter};
 
@@ -129,13 +131,11 @@ impl Preset {
     }
 }
 
-/// Lists the presets, one per line.
-pub(crate) fn presets() -> String {
-    PRESETS
-        .iter()
-        .map(|Preset { name, days, source }| format!("{name:20} {days:5} days  {source}"))
-        .collect::<Vec<_>>()
-        .join("\n")
+pub(crate) fn print_presets(format: Format) {
+    for Preset { name, days, source } in PRESETS {
+        let fields = serde_json::json!({ "name": name, "days": days, "source": source });
+        format.print(&fields, &format!("{name:20} {days:5} days  {source}"));
+    }
 }
 
 impl Rules {

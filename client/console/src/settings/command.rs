@@ -1,4 +1,4 @@
-//! The commands `candor-console settings`. They ask the cluster, and need no replica.
+//! The commands `candor settings`. They ask the cluster, and need no replica.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,10 +9,11 @@ use candor_ledger::escape::escaped;
 use candor_ledger::text;
 use candor_records::settings::{Alerts, Section, Settings};
 use clap::Subcommand;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::{Change, confirm_retention, from_files};
 use crate::replica::format_time;
+use crate::sql::output::Format;
 
 /// The key that says which revision a table of the file started from.
 const REVISION: &str = "revision";
@@ -53,11 +54,17 @@ pub(crate) async fn run(
     command: &SettingsCommand,
     client: &Client,
     folder: &Path,
+    format: Format,
 ) -> anyhow::Result<()> {
     let settings = Box::pin(client.settings()).await?;
     match command {
         SettingsCommand::Show => {
-            print!("{}", to_toml(&settings)?);
+            if matches!(format, Format::Json) {
+                let sections: BTreeMap<_, _> = sections(&settings).collect();
+                println!("{}", json!(sections));
+            } else {
+                print!("{}", to_toml(&settings)?);
+            }
             print_notes(&settings, folder);
         }
         SettingsCommand::Set { file } => {
@@ -67,18 +74,29 @@ pub(crate) async fn run(
                 change.refuse_new_sql(&settings)?;
                 refuse_skipped_import(change, &settings, folder)?;
             }
-            save_all(&changes, &settings, client).await?;
+            save_all(&changes, &settings, client, format).await?;
         }
         SettingsCommand::Confirm { revision } => {
             let (revision, seq) = confirm_retention(client, *revision).await?;
-            println!("retention: revision {revision} confirmed in entry {seq}");
+            format.print(
+                &json!({ "section": "retention", "revision": revision, "entry": seq.0 }),
+                &format!("retention: revision {revision} confirmed in entry {seq}"),
+            );
         }
         SettingsCommand::Import { keep_sql } => {
-            import(&settings, client, folder, *keep_sql).await?;
+            import(&settings, client, folder, *keep_sql, format).await?;
         }
         SettingsCommand::History => {
             for version in settings.history() {
-                println!(
+                let fields = json!({
+                    "time": version.time.to_string(),
+                    "section": version.section.name(),
+                    "revision": version.revision,
+                    "actor": version.actor,
+                    "entry": version.seq.0,
+                    "value": version.value,
+                });
+                let text = format!(
                     "{}  {} revision {} by {}, entry {}: {}",
                     format_time(version.time),
                     version.section,
@@ -87,6 +105,7 @@ pub(crate) async fn run(
                     version.seq,
                     escaped(&serde_json::to_string(&version.value)?)
                 );
+                format.print(&fields, &text);
             }
         }
     }
@@ -109,16 +128,20 @@ fn refuse_skipped_import(
     Ok(())
 }
 
-pub(super) fn to_toml(settings: &Settings) -> anyhow::Result<String> {
-    let mut tables = Vec::new();
-    for version in Section::ALL
-        .iter()
-        .filter_map(|section| settings.version(*section))
-    {
+/// Returns the name and the fields of each section that was saved.
+fn sections(settings: &Settings) -> impl Iterator<Item = (&'static str, Map<String, Value>)> {
+    Section::ALL.iter().filter_map(|section| {
+        let version = settings.version(*section)?;
         let mut fields = version.value.clone();
         fields.insert(REVISION.to_owned(), version.revision.into());
-        let table = BTreeMap::from([(version.section.name(), fields)]);
-        tables.push(toml::to_string(&table)?);
+        Some((section.name(), fields))
+    })
+}
+
+pub(super) fn to_toml(settings: &Settings) -> anyhow::Result<String> {
+    let mut tables = Vec::new();
+    for section in sections(settings) {
+        tables.push(toml::to_string(&BTreeMap::from([section]))?);
     }
     Ok(tables.join("\n"))
 }
@@ -170,6 +193,7 @@ async fn import(
     client: &Client,
     folder: &Path,
     keeps_sql: bool,
+    format: Format,
 ) -> anyhow::Result<()> {
     let mut changes = Vec::new();
     let mut has_files = false;
@@ -179,7 +203,10 @@ async fn import(
         };
         has_files = true;
         if settings.version(section).is_some() {
-            println!("{section}: already in the ledger, so its file is ignored");
+            format.print(
+                &json!({ "section": section.name(), "entry": null }),
+                &format!("{section}: already in the ledger, so its file is ignored"),
+            );
             continue;
         }
 
@@ -194,7 +221,7 @@ async fn import(
         "`{}` has no settings: name the console's directory with `--folder`",
         folder.display()
     );
-    save_all(&changes, settings, client).await?;
+    save_all(&changes, settings, client, format).await?;
 
     let alerts = Box::pin(client.settings()).await?.get::<Alerts>();
     for webhook in alerts.ok().flatten().unwrap_or_default().webhooks {
@@ -208,7 +235,12 @@ async fn import(
 }
 
 /// Saves nothing if a change is known to be stale.
-async fn save_all(changes: &[Change], settings: &Settings, client: &Client) -> anyhow::Result<()> {
+async fn save_all(
+    changes: &[Change],
+    settings: &Settings,
+    client: &Client,
+    format: Format,
+) -> anyhow::Result<()> {
     for change in changes
         .iter()
         .filter(|change| !change.is_in_force(settings))
@@ -218,10 +250,12 @@ async fn save_all(changes: &[Change], settings: &Settings, client: &Client) -> a
 
     for change in changes {
         let section = change.section;
-        match change.save(client).await? {
-            Some(seq) => println!("{section}: saved in entry {seq}"),
-            None => println!("{section}: unchanged"),
-        }
+        let entry = change.save(client).await?.map(|seq| seq.0);
+        let text = match entry {
+            Some(entry) => format!("{section}: saved in entry {entry}"),
+            None => format!("{section}: unchanged"),
+        };
+        format.print(&json!({ "section": section.name(), "entry": entry }), &text);
     }
     Ok(())
 }

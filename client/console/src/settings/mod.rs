@@ -119,7 +119,7 @@ impl Change {
                 former.any(|known| known.legacy_sql == rule.legacy_sql),
                 "the rule `{}` selects its cases with SQL, which would become permanent and which no \
                  auditor can apply: select them by kind, model and category, or move a file's rules \
-                 as they are with `candor-console settings import --keep-sql`",
+                 as they are with `candor settings import --keep-sql`",
                 rule.name
             );
         }

@@ -20,12 +20,23 @@ const SPREADSHEET_DIGITS_MAX: usize = 11;
 
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum Format {
+    #[value(alias = "text")]
     Table,
     /// CSV. Text that a spreadsheet would treat as a formula is escaped.
     Csv,
     /// One JSON object per line.
     Json,
     Parquet,
+}
+
+impl Format {
+    /// Prints one result of a command that has no rows.
+    pub(crate) fn print(self, fields: &serde_json::Value, text: &str) {
+        match self {
+            Self::Json => println!("{fields}"),
+            _ => println!("{text}"),
+        }
+    }
 }
 
 /// Writes a query result to standard output.

@@ -63,7 +63,7 @@ These tables have the results that a case's page shows, without retracted record
 
 ## Saved queries
 
-Run a saved query with `candor-console query NAME --param KEY=VALUE`, or open `/queries/NAME` in the \
+Run a saved query with `candor query NAME --param KEY=VALUE`, or open `/queries/NAME` in the \
 web console, which also shows its SQL. Dates and times are in UTC, and a date in `until` includes the \
 whole day. A `person` parameter is converted to all of its pseudonyms. Names are taken in either spelling, and returned as typed.
 

@@ -7,7 +7,9 @@ use anyhow::{Context as _, bail};
 use candor_client::Client;
 use candor_ledger::time::Micros;
 use datafusion::arrow::array::RecordBatch;
+use serde_json::json;
 
+use super::output::Format;
 use super::persons::pseudonyms;
 
 macro_rules! saved_queries {
@@ -76,6 +78,23 @@ pub(crate) fn find(name: &str) -> anyhow::Result<SavedQuery> {
                 list()
             )
         })
+}
+
+pub(crate) fn print_list(format: Format) {
+    if !matches!(format, Format::Json) {
+        println!("{}", list());
+        return;
+    }
+    for query in ALL {
+        let mut parameters = Vec::new();
+        for Parameter { name, description } in query.parameters() {
+            parameters.push(json!({ "name": name, "description": description }));
+        }
+        println!(
+            "{}",
+            json!({ "name": query.name, "title": query.title(), "parameters": parameters })
+        );
+    }
 }
 
 /// Lists the names, titles and parameters of the saved queries.

@@ -153,7 +153,7 @@ pub(crate) async fn query(
         let count: usize = rows.iter().map(RecordBatch::num_rows).sum();
         if request.max_rows == Some(count) {
             notes.push(format!(
-                "showing the first {count} rows of {}; use `--format csv` to get all",
+                "showing the first {count} rows of {}; use `--output csv` to get all",
                 name(manifest)
             ));
         }
@@ -167,7 +167,7 @@ pub(crate) async fn query(
         output::write(&batches, request.format)?;
         eprintln!("{}", notes.join("\n"));
         eprintln!(
-            "UNVERIFIED: Trino computed this. With a ledger's `client.toml`, `candor receipt SEQ` \
+            "UNVERIFIED: Trino computed this. With a ledger's `client.toml`, `candor prove receipt SEQ` \
              proves a row's entry, and this query without `--trino` verifies the rows"
         );
     }

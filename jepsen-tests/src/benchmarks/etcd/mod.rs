@@ -35,7 +35,7 @@ pub struct Arguments {
         conflicts_with = "watched"
     )]
     fill: u64,
-    /// Instead of etcd, compare with a second cluster that has `candor anchor` with the index, and
+    /// Instead of etcd, compare with a second cluster that has `candor ops anchor` with the index, and
     /// `candor-audit watch`, running beside it.
     #[arg(long)]
     watched: bool,

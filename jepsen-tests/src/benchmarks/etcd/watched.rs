@@ -1,4 +1,4 @@
-//! Runs `candor anchor` with the index, and `candor-audit watch`, beside a cluster.
+//! Runs `candor ops anchor` with the index, and `candor-audit watch`, beside a cluster.
 
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -82,7 +82,7 @@ impl Watched {
         let programs = Programs { directory, root };
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
 
-        programs.output("candor anchor keygen --config client.toml --out head.key")?;
+        programs.output("candor ops anchor keygen --config client.toml --out head.key")?;
         let keys = programs.output("candor-audit watch --state watcher --init bench.example/w")?;
         let key = keys.lines().find_map(|line| line.strip_prefix("checker "));
         let key = key.context("the watcher printed no checker key")?;
@@ -102,7 +102,7 @@ impl Watched {
         );
         fs::write(root.join("anchor.toml"), config)?;
 
-        let policy = programs.output("candor anchor policy --trust policy")?;
+        let policy = programs.output("candor ops anchor policy --trust policy")?;
         fs::write(root.join("watcher-policy"), policy)?;
 
         let nodes = cluster.nodes().map(|node| cluster.client_address(node));
@@ -114,7 +114,7 @@ impl Watched {
         );
         let processes = vec![
             programs.spawn(&watch, "watcher.log")?,
-            programs.spawn("candor anchor", "anchor.log")?,
+            programs.spawn("candor ops anchor", "anchor.log")?,
         ];
         Ok(Self {
             processes,

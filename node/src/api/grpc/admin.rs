@@ -414,7 +414,7 @@ impl<E: Env> Api<E> {
             return Ok(());
         }
         let message =
-            format!("`{name}` does not exist: check the name, or run `candor tenant create`");
+            format!("`{name}` does not exist: check the name, or run `candor ops tenant create`");
         Err(ApiError::field("tenant", message))
     }
 

@@ -130,9 +130,24 @@ pub(crate) fn require_right(principal: &Principal, rights: &[Right]) -> Result<(
     if rights.iter().any(|right| principal.may(*right)) {
         return Ok(());
     }
+    Err(missing_right("this call", rights))
+}
+
+/// Returns the error for an action that needs one of these rights.
+pub(super) fn missing_right(action: &str, rights: &[Right]) -> ApiError {
     let names: Vec<_> = rights.iter().map(|right| right.as_str()).collect();
-    let message = format!("this call requires the right `{}`", names.join("` or `"));
-    Err(ApiError::new(ErrorCode::PermissionDenied, message))
+    let flags = match rights.first() {
+        Some(Right::Read | Right::Append) => "--for application".to_owned(),
+        Some(Right::Write) => "--for officer".to_owned(),
+        Some(Right::Audit) => "--for auditor".to_owned(),
+        Some(Right::Operate | Right::Admin) => "--for operator".to_owned(),
+        first => format!("--rights {}", first.map_or("RIGHT", |right| right.as_str())),
+    };
+    let message = format!(
+        "{action} requires the right `{}`: an administrator can run `candor token create {flags} --actor NAME`",
+        names.join("` or `")
+    );
+    ApiError::new(ErrorCode::PermissionDenied, message)
 }
 
 /// Parses the `grpc-timeout` header of gRPC over HTTP/2: 1 to 8 digits and one of `HMSmun`.

@@ -172,7 +172,7 @@ impl<E: Env> Api<E> {
                 ),
                 Ok(None) | Err(_) => Alarm::new(
                     AlarmCode::LogKeysMissing,
-                    "no log keys are installed: run `candor keys install`",
+                    "no log keys are installed: run `candor ops keys install`",
                 ),
             });
         }
@@ -181,7 +181,7 @@ impl<E: Env> Api<E> {
             LOG_KEY_PATH => Alarm::new(
                 AlarmCode::LogKeysMismatch,
                 "the log keys on this node do not match the ledger: install the correct keys, \
-                 or repeat `candor keys rotate` if this node missed a rotation",
+                 or repeat `candor ops keys rotate` if this node missed a rotation",
             ),
             _ => Alarm::new(
                 AlarmCode::CosignerKeyMismatch,

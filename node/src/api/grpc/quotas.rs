@@ -50,7 +50,7 @@ impl<E: Env> Api<E> {
         let error = match tenant.quota_bytes {
             _ if tenant.removed.is_some() => refusal("was removed, and may add no data".to_owned()),
             Some(quota) if used() >= quota => refusal(format!(
-                "has used up its quota of {quota} bytes: raise it with `candor tenant quota`"
+                "has used up its quota of {quota} bytes: raise it with `candor ops tenant quota`"
             ))
             .with(error_metadata::LIMIT, quota),
             _ => return Ok(()),

@@ -151,8 +151,7 @@ impl<E: Env> Api<E> {
             return Ok(());
         }
 
-        let message = format!("{action} requires the right `write`");
-        let error = ApiError::new(ErrorCode::PermissionDenied, message);
+        let error = super::call::missing_right(action, &[Right::Write]);
         self.record_denial(BATCH_ADD, Some(&call.principal), &error);
         Err(error)
     }

@@ -65,6 +65,8 @@ impl<E: Env> Api<E> {
         let actor = &principal.actor;
         let is_setting =
             matches!(operation, Operation::AddRecord(add) if add.kind == settings::KIND);
+        let remedy =
+            |role: Role| format!("an administrator can run `candor role grant {role} {actor}`");
         let message = match required_role(operation) {
             // Readers would take them for settings that a restore has repeated.
             _ if is_setting && principal.is_named_like_recovery() => {
@@ -76,19 +78,21 @@ impl<E: Env> Api<E> {
                     return Ok(());
                 }
                 format!(
-                    "changing roles or settings requires the role `{role}` or the right `admin`"
+                    "changing roles or settings requires the role `{role}` or the right `admin`: {}",
+                    remedy(role)
                 )
             }
             Some(role @ Role::Expire) => {
                 if principal.may(Right::Admin) || roles.may_expire(actor) {
                     return Ok(());
                 }
-                format!(
-                    "expiry requires the role `{role}`: ask an administrator to grant it to `{actor}`"
-                )
+                format!("expiry requires the role `{role}`: {}", remedy(role))
             }
             Some(role) if !roles.permits(actor, role, NOW) => {
-                format!("this requires the role `{role}`, which `{actor}` does not hold")
+                format!(
+                    "this requires the role `{role}`, which `{actor}` does not hold: {}",
+                    remedy(role)
+                )
             }
             _ => return Ok(()),
         };

@@ -76,8 +76,10 @@ impl<E: Env> Api<E> {
             if is_first_use(&register, &change, is_new_ledger) || is_repeated(&state, &request)? {
                 return Ok(());
             }
-            let message = "this change of the tenant's register requires the right `write`";
-            Err(ApiError::new(ErrorCode::PermissionDenied, message))
+            Err(super::call::missing_right(
+                "this change of the tenant's register",
+                &[Right::Write],
+            ))
         });
         Some((precondition.last_in_command(), refusal))
     }

@@ -112,11 +112,11 @@ fn check_setting(add: &AddRecord) -> CheckResult {
     ) {
         (false, false) => Ok(()),
         (true, false) => refuse("subject", RESERVED_FOR_SETTINGS),
-        (false, true) => refuse("kind", "is reserved: use `candor-console settings`"),
+        (false, true) => refuse("kind", "is reserved: use `candor settings`"),
         (true, true) => require(
             settings::is_well_formed(&add.record) && add.content.is_empty(),
             "record",
-            "must have only a `section`, `revision` and `value`: use `candor-console settings`",
+            "must have only a `section`, `revision` and `value`: use `candor settings`",
         ),
     }
 }

@@ -202,7 +202,7 @@ fn installed_log_keys_cannot_be_replaced_by_different_ones() {
     install(&env, &ours).unwrap();
     disk.flip_bit(LOG_KEY_PATH, 3, 0).unwrap();
     let damaged = Keys::load(&env, NODE).err().unwrap().to_string();
-    assert!(damaged.contains("candor keys install"), "{damaged}");
+    assert!(damaged.contains("candor ops keys install"), "{damaged}");
     install(&env, &ours).unwrap();
 
     // An operator copies the file with an editor.

@@ -75,7 +75,7 @@ fn check_quota(tenant: &Tenant) -> Option<Finding> {
         DecimalBytes(quota)
     );
 
-    let action = "raise it with `candor tenant quota`";
+    let action = "raise it with `candor ops tenant quota`";
     Some(match quota.saturating_sub(used) {
         0 => Check::Quotas.failed(format!("{state}, so its records are refused"), action),
         left if left < quota / QUOTA_LEFT_DIVISOR => Check::Quotas.warning(state, action),

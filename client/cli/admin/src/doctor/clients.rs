@@ -112,7 +112,7 @@ fn compare_with_register(name: &str, ring: Option<&KeyRing>, register: &Register
         }
         Some(id) if !register.is_usable(&id) => check.failed(
             format!("{name} writes with the key {id}, which is retired or not registered"),
-            "run `candor keys tenant show`, then `rotate` or `register`",
+            "run `candor ops keys tenant show`, then `rotate` or `register`",
         ),
         _ => check.ok(format!("{name} has every registered key ({})", keys.len())),
     }

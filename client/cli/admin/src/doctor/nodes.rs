@@ -152,7 +152,7 @@ impl Nodes {
             Some(_) if voters < VOTERS_MIN.max(members) => Check::Nodes.warning(
                 state,
                 "run `candor cluster add` until there are at least three, and all may vote; the \
-                 directory of `candor serve` grows with `candor init --from`",
+                 directory of `candor serve` grows with `candor ops init --from`",
             ),
             Some(leader) => Check::Nodes.ok(format!("{state}; node {leader} leads")),
         }

@@ -23,7 +23,7 @@ const HOURLY_WITHIN: Duration = Duration::from_hours(2);
 const DAILY_GRACE_US: u64 = 3_600_000_000;
 
 const READ_LOG: &str =
-    "check that `candor anchor` runs; its log names the cause: docs/guides/anchoring.md";
+    "check that `candor ops anchor` runs; its log names the cause: docs/guides/anchoring.md";
 
 /// The ledger, as the auditors' policy accepts it.
 pub(super) struct Ledger<'a> {

@@ -44,7 +44,7 @@ pub(super) fn check_list(options: &Options<'_>) -> Option<Finding> {
                 "there is no `{}` beside the client configuration",
                 service_list::FILE
             ),
-            "run `candor init`, which writes it for the operator, or pass each service to --url",
+            "run `candor ops init`, which writes it for the operator, or pass each service to --url",
         )),
     }
 }

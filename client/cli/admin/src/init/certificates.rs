@@ -185,7 +185,7 @@ fn trust_next_ca(tree: &mut FileTree<'_>, plan: &Plan) -> anyhow::Result<()> {
 fn load_ca(tree: &FileTree<'_>) -> anyhow::Result<IssuingCa> {
     anyhow::ensure!(
         tree.has(CA_KEY)?,
-        "new certificates need the CA's key `{}`: bring it back, and run `candor init` again",
+        "new certificates need the CA's key `{}`: bring it back, and run `candor ops init` again",
         tree.path(CA_KEY).display()
     );
     IssuingCa::load(&tree.path(CA))

@@ -8,7 +8,7 @@ use super::plan::{BackupMode, Host, Plan, Platform, Role};
 pub(super) const DEFAULT_UPSTREAM: &str = "https://api.openai.com/v1";
 const DEFAULT_REPLICAS: u8 = 3;
 
-/// The settings of one run, named as the flags of `candor init`. What is left out stays as it is.
+/// The settings of one run, named as the flags of `candor ops init`. What is left out stays as it is.
 ///
 /// Each name and address must have passed its parser in [`super::names`].
 pub struct Change {

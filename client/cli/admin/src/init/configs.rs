@@ -153,7 +153,7 @@ pub(super) fn node(plan: &Plan, host: &Host, id: u64) -> String {
     let advertised_peer = host.address(PEER_PORT);
 
     format!(
-        r#"# `candor config example` explains every key.
+        r#"# `candor ops config example` explains every key.
 [node]
 id = {id}
 folder = "{folder}"
@@ -254,7 +254,7 @@ pub(super) fn anchor(plan: &Plan, host: &Host) -> String {
         String::new()
     };
     format!(
-        r#"# `candor anchor example` shows how to add witnesses and time stamps.
+        r#"# `candor ops anchor example` shows how to add witnesses and time stamps.
 client = "client.toml"
 state = "/var/lib/candor-anchor"
 listen = "{listen}"
@@ -280,7 +280,7 @@ pub(super) fn backup(plan: &Plan, host: &Host) -> String {
     let listen = host.listen_address(BACKUP_PORT);
     let table = backup_section(plan, "/var/lib/candor-backup/backup");
     format!(
-        r#"# `candor anchor example` explains every key.
+        r#"# `candor ops anchor example` explains every key.
 client = "client.toml"
 state = "/var/lib/candor-backup"
 listen = "{listen}"

@@ -26,7 +26,7 @@ const GENERAL: &str = "deployment";
 /// The tables that hold settings for other files. A console and a feed have only a `client.toml`.
 const SETTINGS: [&str; 5] = ["node", "gateway", "anchor", "backup", CLIENT];
 
-const INTRODUCTION: &str = r#"# The description of this deployment. After a change, run `candor init`.
+const INTRODUCTION: &str = r#"# The description of this deployment. After a change, run `candor ops init`.
 #
 # [node], [gateway] and [anchor] add to node.toml, gateway.toml and anchor.toml on every such host, as in
 # [node.archive], [[gateway.routes]] or [[anchor.heads.witness]]. Put the files that they name, and `environment`, into

@@ -1,4 +1,4 @@
-//! `candor init --from`: a deployment that continues the ledger of a single node.
+//! `candor ops init --from`: a deployment that continues the ledger of a single node.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! `candor init`: writes everything that a production deployment needs, one directory for each host.
+//! `candor ops init`: writes everything that a production deployment needs, one directory for each host.
 //!
 //! | path | contains |
 //! | --- | --- |
@@ -188,7 +188,7 @@ pub fn run<T>(
     file::create_private_directory(folder).with_context(cannot_write)?;
     let _lock = file::lock(&folder.join(".lock"))
         .with_context(cannot_write)?
-        .context("another `candor init` is running there")?;
+        .context("another `candor ops init` is running there")?;
 
     let mut plans = options.plans()?;
     let mut tree = FileTree::open(folder, std::mem::take(&mut plans.plan.written))?;

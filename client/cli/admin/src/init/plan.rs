@@ -67,7 +67,7 @@ pub(super) enum BackupMode {
     /// A scheduled `candor backup create`, as in the deployments of earlier releases.
     #[default]
     Hourly,
-    /// The table `[backup]` of `candor anchor`.
+    /// The table `[backup]` of `candor ops anchor`.
     Continuous,
 }
 

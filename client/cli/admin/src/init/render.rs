@@ -195,7 +195,7 @@ impl<'a> Renderer<'a> {
             .with_context(|| format!("the settings for `{}` are invalid", config.path()))?;
         let text = toml::to_string(&settings)?;
         Ok(format!(
-            "# Written by `candor init` from {}.\n{text}",
+            "# Written by `candor ops init` from {}.\n{text}",
             description::FILE
         ))
     }
@@ -256,7 +256,7 @@ impl<'a> Renderer<'a> {
                 let path = tree.path(&source);
                 ensure!(
                     !self.provides(host, role, &name),
-                    "`{}` has the name of a file that `candor init` writes: rename it",
+                    "`{}` has the name of a file that `candor ops init` writes: rename it",
                     path.display()
                 );
                 ensure!(

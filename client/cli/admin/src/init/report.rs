@@ -115,7 +115,7 @@ impl Report<'_> {
                     ),
                     _ => format!("candor cluster init --config {config} --policy-out {policy}"),
                 },
-                format!("candor init --folder {folder}"),
+                format!("candor ops init --folder {folder}"),
                 "follow the steps that it prints, which start the other services".to_owned(),
             ]);
         } else if self.plan.platform != Platform::Kubernetes {
@@ -137,7 +137,7 @@ impl Report<'_> {
                     format!(
                         "candor cluster policy --trust {policy} --out {policy} --config {config}"
                     ),
-                    format!("candor init --folder {folder}"),
+                    format!("candor ops init --folder {folder}"),
                     "follow the steps that it prints, which hand out the new policy".to_owned(),
                 ]);
             } else if !steps.is_empty() {
@@ -151,7 +151,7 @@ impl Report<'_> {
 
     /// Returns how the rotations that are under way go on.
     fn rotation_steps(&self, folder: &str) -> Vec<String> {
-        let command = |flags: &str| format!("candor init --folder {folder} {flags}");
+        let command = |flags: &str| format!("candor ops init --folder {folder} {flags}");
         let mut steps = Vec::new();
         match self.tree.written.ca_rotation {
             Some(Step::Start) => steps.extend([

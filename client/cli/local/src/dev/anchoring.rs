@@ -1,4 +1,4 @@
-//! Runs `candor anchor` and a watcher beside the cluster. In production the watcher belongs to
+//! Runs `candor ops anchor` and a watcher beside the cluster. In production the watcher belongs to
 //! somebody else; here both are on one machine, to show how they work.
 
 use std::convert::Infallible;
@@ -199,7 +199,7 @@ fn write_client_configs(folder: &DevDirectory, index: &str) -> anyhow::Result<()
 
 fn anchor_config(watcher: &str, checker: &str, index: &str) -> String {
     format!(
-        "# Written by `candor dev`. `candor anchor example` describes every key.\n\
+        "# Written by `candor dev`. `candor ops anchor example` describes every key.\n\
          client = \"anchor-client.toml\"\n\
          state = \"anchor-state\"\n\n\
          [heads]\n\

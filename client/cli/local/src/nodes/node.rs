@@ -76,7 +76,7 @@ impl Node {
         let folder = config_directory
             .and_then(|config_directory| self.folder.strip_prefix(config_directory).ok());
         let text = format!(
-            "# Written for a local cluster; `candor config example` shows every key.\n\n\
+            "# Written for a local cluster; `candor ops config example` shows every key.\n\n\
              [node]\nid = {id}\nfolder = \"{}\"\n\n\
              [listen]\nclient = \"{}\"\npeer = \"{}\"\nhttp = \"{}\"\n\n\
              [keys]\ntokens = \"tokens\"\n\n{sections}",

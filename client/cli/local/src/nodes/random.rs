@@ -25,7 +25,7 @@ pub(crate) fn fill_random(bytes: &mut [u8]) {
         .expect("invariant: the operating system gives random bytes");
 }
 
-/// Writes a secret to a new file and syncs it, as `candor keys install` does.
+/// Writes a secret to a new file and syncs it, as `candor ops keys install` does.
 pub(crate) fn write_secret(path: &Path, text: &str) -> anyhow::Result<()> {
     file::create_secret(path, text).with_context(|| format!("cannot create `{}`", path.display()))
 }

@@ -243,7 +243,7 @@ permanent_fields = []
 
 fn node_template() -> String {
     format!(
-        r#"# `candor config example` explains every key.
+        r#"# `candor ops config example` explains every key.
 [node]
 id = 1
 folder = "{DATA}/node"
@@ -281,7 +281,7 @@ store_embeddings = false
 
 fn anchor_template() -> String {
     format!(
-        r#"# `candor anchor example` shows how to add witnesses and time stamps.
+        r#"# `candor ops anchor example` shows how to add witnesses and time stamps.
 client = "{ANCHOR_CLIENT}"
 state = "{DATA}/anchor"
 

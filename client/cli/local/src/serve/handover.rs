@@ -1,4 +1,4 @@
-//! Hands a directory's ledger over to a deployment of `candor init`.
+//! Hands a directory's ledger over to a deployment of `candor ops init`.
 
 use std::path::{Path, PathBuf};
 
@@ -63,7 +63,7 @@ impl Handover {
         for (name, keys) in configs::edited_keys(&self.root)? {
             warnings.push(format!(
                 "these settings of `{}` are not carried over: {}. Add those that you need to \
-                 `operator/deployment.toml`, and run `candor init` again",
+                 `operator/deployment.toml`, and run `candor ops init` again",
                 self.root.join(name).display(),
                 keys.join(", ")
             ));

@@ -31,8 +31,8 @@ pub(super) const GATEWAY_CONFIG: &str = "gateway.toml";
 pub(super) const ANCHOR_CONFIG: &str = "anchor.toml";
 
 // These are written anew at each start.
-pub(super) const OPERATOR_CLIENT: &str = "operator.toml";
-pub(super) const ADMINISTRATOR_CLIENT: &str = "administrator.toml";
+pub(super) const OPERATOR_CLIENT: &str = candor_client::owner::OPERATOR;
+pub(super) const ADMINISTRATOR_CLIENT: &str = candor_client::owner::ADMINISTRATOR;
 pub(super) const GATEWAY_CLIENT: &str = ".gateway-client.toml";
 pub(super) const ANCHOR_CLIENT: &str = ".anchor-client.toml";
 
@@ -47,7 +47,7 @@ pub(super) const UNFINISHED: &str = "data/unfinished";
 pub(super) const BEHIND: &str = "data/behind-backup";
 /// The directory in which a restore is prepared. It exists until that is complete.
 pub(super) const RESTORING: &str = ".restoring";
-pub(super) const CONSOLE_DATA: &str = "data/console";
+pub(super) const CONSOLE_DATA: &str = candor_client::owner::CONSOLE_DATA;
 pub(super) const LOG: &str = "serve.log";
 /// Names the deployment that has taken the ledger over.
 pub(super) const MOVED: &str = "moved-to-cluster";

@@ -1,4 +1,4 @@
-//! The configuration file of `candor anchor`. `example.toml` describes every key.
+//! The configuration file of `candor ops anchor`. `example.toml` describes every key.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -182,7 +182,7 @@ impl Config {
         ensure!(
             self.anchors() || self.backup.is_some(),
             "there is nothing to do: add `[heads]`, `[timestamps]`, `[daily]`, `[index]` or \
-             `[backup]`, as in `candor anchor example`"
+             `[backup]`, as in `candor ops anchor example`"
         );
         ensure!(
             self.backup

@@ -52,7 +52,7 @@ struct Progress {
 pub(super) fn read_key(path: &Path) -> anyhow::Result<HeadKey> {
     HeadKey::parse_secret_text(&read_secret(path)?).with_context(|| {
         let path = path.display();
-        format!("`{path}` is not a head key: make one with `candor anchor keygen`")
+        format!("`{path}` is not a head key: make one with `candor ops anchor keygen`")
     })
 }
 

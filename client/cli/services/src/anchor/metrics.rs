@@ -1,4 +1,4 @@
-//! The Prometheus metrics of `candor anchor`. Label values come from the configuration.
+//! The Prometheus metrics of `candor ops anchor`. Label values come from the configuration.
 
 use std::sync::atomic::AtomicU64;
 

@@ -85,7 +85,7 @@ async fn run(
     let client = Client::from_config(&config.client)?;
     ensure!(
         client.tenant() == reserved::TENANT || !config.anchors(),
-        "`{}` has the tenant `{}`: `candor anchor` needs the tenant `{}`, and a token of it with \
+        "`{}` has the tenant `{}`: `candor ops anchor` needs the tenant `{}`, and a token of it with \
          the rights `anchor,audit-all`",
         config.client.display(),
         client.tenant(),
@@ -265,7 +265,7 @@ fn lock(state: &Path) -> anyhow::Result<File> {
     let lock = fs::create_dir_all(state).and_then(|()| file::lock(&state.join("lock")));
     lock.with_context(|| format!("cannot write to the state directory `{name}`"))?
         .with_context(|| {
-            format!("another `candor anchor` uses `{name}`: stop it, or choose another `state`")
+            format!("another `candor ops anchor` uses `{name}`: stop it, or choose another `state`")
         })
 }
 

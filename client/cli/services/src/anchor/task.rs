@@ -1,4 +1,4 @@
-//! The jobs of `candor anchor`. Each runs by itself, so that a slow one delays no other.
+//! The jobs of `candor ops anchor`. Each runs by itself, so that a slow one delays no other.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -26,7 +26,7 @@ const BUSY_MAX: Duration = Duration::from_mins(10);
 pub(super) enum Refusal {
     #[error(
         "it has cosigned {cosigned_size} entries, but the ledger has {size}: unless a second \
-         `candor anchor` was faster, the ledger was rolled back or the head key was stolen"
+         `candor ops anchor` was faster, the ledger was rolled back or the head key was stolen"
     )]
     Ahead {
         cosigned_size: TreeSize,
@@ -51,7 +51,7 @@ pub(super) enum Refusal {
     #[error("it is stuck ({0}): ask its operator to read its log")]
     Stuck(String),
     #[error(
-        "it does not trust the head key ({0}): send it the key that `candor anchor policy` prints"
+        "it does not trust the head key ({0}): send it the key that `candor ops anchor policy` prints"
     )]
     UnknownKey(String),
     #[error(

@@ -180,7 +180,7 @@ impl<'a> FeedRunner<'a> {
             delivery.deliver(&lines).await?;
             ensure!(
                 lines.len() == page.len(),
-                "entry {} is hidden from this token: use a token with the right `audit-all`, or \
+                "entry {} is hidden from this token: use a token with the right `audit-all` (`candor token create --rights audit-all`), or \
                  pass `--allow-hidden` to send only the hashes of other tenants' entries",
                 delivery.cursor().next()
             );

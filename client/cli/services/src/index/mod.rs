@@ -1,4 +1,4 @@
-//! The index as `candor anchor` runs it: the builder, and the service that hands out proofs.
+//! The index as `candor ops anchor` runs it: the builder, and the service that hands out proofs.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -67,7 +67,7 @@ pub(super) async fn serve(indexer: Arc<Indexer>, incoming: Incoming) {
             } else if request.uri().path() == PROVE_PERIOD {
                 Box::pin(serve_period(&indexer, &tenants, request)).await
             } else {
-                let message = "this is the index service of `candor anchor`, not a node";
+                let message = "this is the index service of `candor ops anchor`, not a node";
                 return Ok::<_, Infallible>(Status::unimplemented(message).into_http());
             };
             Ok(match response.extensions_mut().remove::<Permit>() {
@@ -424,7 +424,7 @@ fn to_status(indexer: &Indexer, error: &anyhow::Error) -> Status {
                 "cannot answer an index request"
             );
             Status::unavailable(
-                "the index cannot be updated or read: see the log of `candor anchor`",
+                "the index cannot be updated or read: see the log of `candor ops anchor`",
             )
         }
     }

@@ -1,4 +1,4 @@
-//! `candor keys rotate`: replaces the log keys of a running cluster.
+//! `candor ops keys rotate`: replaces the log keys of a running cluster.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -32,8 +32,8 @@ mod steps;
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
-  candor keys rotate --current log.key --next log-2027.key
-  candor keys rotate --current log.key --next log-2027.key --reason key-stolen --skip-node 3")]
+  candor ops keys rotate --current log.key --next log-2027.key
+  candor ops keys rotate --current log.key --next log-2027.key --reason key-stolen --skip-node 3")]
 pub(crate) struct RotateArgs {
     /// File with the log keys in force. Having them authorizes the rotation; an operator token alone
     /// does not. Optional if --next is already in force.
@@ -62,7 +62,7 @@ pub(crate) struct RotateArgs {
     cluster: ClusterFlags,
 }
 
-/// Runs `candor keys rotate`.
+/// Runs `candor ops keys rotate`.
 pub(super) fn run(args: &RotateArgs, output: Output) -> anyhow::Result<ExitCode> {
     if !(1..=REASON_LEN_MAX).contains(&args.reason.len()) {
         return Err(Usage(format!("`--reason` must have 1 to {REASON_LEN_MAX} bytes")).into());

@@ -1,4 +1,4 @@
-//! `candor tenant` and `candor token`, and the rights that they hand out.
+//! `candor ops tenant` and `candor token`, and the rights that they hand out.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -244,7 +244,7 @@ async fn a_restored_node_serves_old_results_accepts_writes_and_adds_a_member() {
     let restore = format!("backup restore --from copy --folder node-{node} --trust policy");
     run(&root, &restore);
     let early = refused(&root, &format!("node --config node-{node}.toml"));
-    assert!(early.contains("candor node recover"), "{early}");
+    assert!(early.contains("candor ops node recover"), "{early}");
 
     // Only the marker's name tells an interrupted restore from this one.
     let marker = |name: &str| root.join(format!("node-{node}/{name}"));

@@ -1,4 +1,4 @@
-//! `candor backup`, `candor anchor` and archives against third-party programs: S3-compatible servers, a
+//! `candor backup`, `candor ops anchor` and archives against third-party programs: S3-compatible servers, a
 //! witness and OpenSSL.
 
 use std::fs;

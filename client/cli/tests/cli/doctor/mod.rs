@@ -110,7 +110,7 @@ fn back_up_and_anchor(folder: &Path) {
     run(
         folder,
         "candor record add a --config client.toml --field model=m --field prediction=p
-        candor keys token --file tokens --tenant ops --actor backup --rights backup --out backup.token
+        candor ops keys token --file tokens --tenant ops --actor backup --rights backup --out backup.token
         sed s/service-a.token/backup.token/ client.toml > backup.toml
         # The nodes reload the token file within seconds.
         for _ in $(seq 100); do candor backup create ../backup --config backup.toml && exit; sleep 1; done
@@ -127,7 +127,7 @@ fn back_up_and_anchor(folder: &Path) {
         "candor backup create ../backup --config backup.toml --verify-every 7d --rehearse-every 30d
         printf '%s\n' 'client = \"anchor-client.toml\"' 'state = \"daily\"' '[daily]' \
             'to = \"../anchors\"' > daily.toml
-        candor anchor --config daily.toml --once",
+        candor ops anchor --config daily.toml --once",
     );
 }
 
@@ -162,7 +162,7 @@ fn a_sound_installation_is_healthy_and_each_fault_is_named() {
     run(
         folder,
         "mkdir ../empty
-        candor keys token --file tokens --tenant acme --actor brief --rights append --expires 3d --out brief.token
+        candor ops keys token --file tokens --tenant acme --actor brief --rights append --expires 3d --out brief.token
         sed 's/^group nodes 2/group nodes 1/' policy > weak.policy
         sed 's/\"policy\"/\"weak.policy\"/; /tenant_key_file/d' client.toml > weak.toml",
     );

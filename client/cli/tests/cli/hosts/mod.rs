@@ -113,7 +113,7 @@ fn four_commands_lead_from_nothing_to_a_call_that_is_shown_anchored_and_backed_u
     network.run(&format!(
         "ssh {one} 'echo \"# mine\" >> /etc/candor/node.toml'"
     ));
-    let again = network.run(&format!("{deploy}candor init --renew\ndeploy {one}"));
+    let again = network.run(&format!("{deploy}candor ops init --renew\ndeploy {one}"));
     assert!(again.contains("kept /etc/candor/node.toml"), "{again}");
     assert_eq!(network.run(&pids), before);
 }
@@ -122,7 +122,9 @@ fn four_commands_lead_from_nothing_to_a_call_that_is_shown_anchored_and_backed_u
 fn store(network: &Network, end: &Arc<AtomicBool>) -> thread::JoinHandle<Vec<u32>> {
     let end = Arc::clone(end);
     let prompt = key(0).replacen('0', "$NUMBER", 1);
-    let mut command = network.command(&format!("echo $NUMBER | candor set {TENANT} {prompt}"));
+    let mut command = network.command(&format!(
+        "echo $NUMBER | candor cache set {TENANT} {prompt}"
+    ));
     thread::spawn(move || {
         let stored = |number: &u32| {
             let output = command.env("NUMBER", number.to_string()).output();
@@ -155,8 +157,8 @@ fn the_documented_cluster_survives_a_lost_host_and_scales_to_five_nodes_and_back
     let end = Arc::new(AtomicBool::new(false));
     let storing = store(&network, &end);
 
-    let replace = documented("candor init --replace node-2.example.net=node-4.example.net");
-    let grow = documented("candor init node-4.example.net");
+    let replace = documented("candor ops init --replace node-2.example.net=node-4.example.net");
+    let grow = documented("candor ops init node-4.example.net");
     let add = documented("candor cluster add node-4.example.net:7401");
     let remove = documented("candor cluster remove 2");
     let transfer = "candor cluster transfer 3";
@@ -173,7 +175,7 @@ fn the_documented_cluster_survives_a_lost_host_and_scales_to_five_nodes_and_back
         network.until(transfer, "node 3 is the leader");
         let remove = remove.replace('2', &id.to_string());
         network.until(&remove, &format!("removed node {id}"));
-        network.run(&format!("candor init --remove {}", host(id)));
+        network.run(&format!("candor ops init --remove {}", host(id)));
         network.lose(id);
     }
 
@@ -181,7 +183,7 @@ fn the_documented_cluster_survives_a_lost_host_and_scales_to_five_nodes_and_back
     let acknowledged = storing.join().unwrap();
     assert!(acknowledged.len() > 3, "{acknowledged:?}");
     for number in &acknowledged {
-        let got = network.run(&format!("candor get {TENANT} {}", key(*number)));
+        let got = network.run(&format!("candor cache get {TENANT} {}", key(*number)));
         assert!(got.contains(&number.to_string()), "{number}: {got}");
     }
     eprintln!("{} acknowledged, all found", acknowledged.len());

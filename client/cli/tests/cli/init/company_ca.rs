@@ -1,4 +1,4 @@
-//! `candor init` under the CAs that companies have. OpenSSL makes them, and judges the result.
+//! `candor ops init` under the CAs that companies have. OpenSSL makes them, and judges the result.
 
 use super::Deployment;
 use crate::common::{output_text, shell};

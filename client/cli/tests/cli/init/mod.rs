@@ -1,4 +1,4 @@
-//! `candor init`: what it writes, and what later runs change. `hosts` runs the result.
+//! `candor ops init`: what it writes, and what later runs change. `hosts` runs the result.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,4 @@
-//! `candor node` as a process: signals, startup and readiness.
+//! `candor ops node` as a process: signals, startup and readiness.
 
 use std::fs;
 use std::io::{Read as _, Write as _};

@@ -289,7 +289,10 @@ fn receipts_and_exports_are_renewed(cluster: &Cluster) {
     let entries = |dir| fs::read(cluster.root().join(dir).join("entries.jsonl")).unwrap();
     assert_eq!(entries("old-export"), entries("re-old-export"));
     let refused = fail(cluster, "evidence renew old-export/checkpoint");
-    assert!(refused.contains("candor checkpoint --since"), "{refused}");
+    assert!(
+        refused.contains("candor prove checkpoint --since"),
+        "{refused}"
+    );
 }
 
 fn a_policy_keeps_its_lines_and_gains_a_pin(cluster: &Cluster) {

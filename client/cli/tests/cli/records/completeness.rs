@@ -1,4 +1,4 @@
-//! Proves complete answers and absence with a real cluster and `candor anchor`.
+//! Proves complete answers and absence with a real cluster and `candor ops anchor`.
 
 use std::fs;
 use std::net::TcpStream;

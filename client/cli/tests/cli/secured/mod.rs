@@ -1,5 +1,5 @@
 //! Three nodes, each on its own loopback address as if on separate machines, using TLS certificates
-//! from `candor certs`.
+//! from `candor ops certs`.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The command `candor-console retention expire`.
+//! The expiry in `candor retention run`.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -14,6 +14,7 @@ use super::preview::{Preview, describe_cause};
 use super::recorder::Cluster;
 use super::{result, run};
 use crate::replica::{Replica, Snapshot, format_time};
+use crate::sql::output::Format;
 
 /// How long a run waits for the nodes to rewrite their files.
 const NODES_TIMEOUT: Duration = Duration::from_mins(1);
@@ -23,19 +24,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct ExpireArgs {
     /// The approver's name, which the erasures of contents record.
     #[arg(long, required_unless_present = "dry_run")]
-    approver: Option<String>,
+    pub(crate) approver: Option<String>,
     /// Change nothing. Show what is due, what is pending, and what has expired.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// The output format.
-    #[arg(long, value_enum, default_value_t = Output::Table)]
-    output: Output,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Output {
-    Table,
-    Json,
 }
 
 /// The result in both forms.
@@ -44,7 +36,7 @@ struct Report {
     fields: serde_json::Map<String, Value>,
 }
 
-pub(crate) async fn run(replica: &Replica, args: ExpireArgs) -> anyhow::Result<()> {
+pub(crate) async fn run(replica: &Replica, args: ExpireArgs, format: Format) -> anyhow::Result<()> {
     replica.refresh().await?;
     let client = &replica.client;
     let mut report = Report {
@@ -85,9 +77,9 @@ pub(crate) async fn run(replica: &Replica, args: ExpireArgs) -> anyhow::Result<(
     }
     report.add_copies(replica, &snapshot, timeout).await;
 
-    let text = match args.output {
-        Output::Table => report.lines.join("\n"),
-        Output::Json => Value::Object(report.fields).to_string(),
+    let text = match format {
+        Format::Json => Value::Object(report.fields).to_string(),
+        _ => report.lines.join("\n"),
     };
     writeln!(std::io::stdout(), "{text}")?;
     outcome.map_or(Ok(()), |done| done.check())

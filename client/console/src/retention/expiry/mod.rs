@@ -61,7 +61,7 @@ fn require_support(snapshot: &Snapshot) -> anyhow::Result<()> {
         snapshot.settings.version(Section::Approvers).is_some()
             || approvers_in_file(snapshot.directory())?.is_empty(),
         "expiry needs the approvers in the ledger, and this console has them in its file \
-         `approvers`: ask an administrator to run `candor-console settings import`"
+         `approvers`: ask an administrator to run `candor settings import`"
     );
     Ok(())
 }

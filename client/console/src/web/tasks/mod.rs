@@ -38,11 +38,11 @@ use cached::Cached;
 /// The options of `serve` that name evidence from outside the operator.
 #[derive(clap::Args)]
 pub(crate) struct OutsideArgs {
-    /// The trust policy that auditors use, as from `candor anchor policy`. The Integrity page
+    /// The trust policy that auditors use, as from `candor ops anchor policy`. The Integrity page
     /// verifies cosignatures and time stamps against it. Default: the policy of `client.toml`.
     #[arg(long, value_name = "FILE")]
     auditor_policy: Option<PathBuf>,
-    /// The directory or `s3://bucket/prefix` to which `candor anchor` writes daily anchors. The
+    /// The directory or `s3://bucket/prefix` to which `candor ops anchor` writes daily anchors. The
     /// Integrity page checks them.
     #[arg(long, value_name = "DIR|BUCKET")]
     anchors: Option<PathBuf>,

@@ -143,7 +143,7 @@ async fn build_checklist(console: &Arc<Console>) -> (ChecklistGroups, Option<Mic
     };
     let privacy = vec![
         ChecklistItem::from_result("A tenant key protects pseudonyms", check_tenant_key(console).await)
-            .next_step("An operator sets `tenant_key_file` in every client's configuration, and runs `candor keys tenant set --strict true`."),
+            .next_step("An operator sets `tenant_key_file` in every client's configuration, and runs `candor ops keys tenant set --strict true`."),
         ChecklistItem::from_result("Retention rules are set and followed", rules).link("/retention", "Retention"),
         ChecklistItem::from_result("Retention runs on a schedule", check_retention_schedule(console))
             .link("/retention#schedule", "Schedule"),

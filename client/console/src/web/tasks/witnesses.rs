@@ -1,6 +1,6 @@
 //! Verifies the evidence from outside the operator: cosignatures, time stamps and daily anchors.
 //!
-//! Nothing that `candor anchor` stored is taken on trust. Each signature must be by a key of the
+//! Nothing that `candor ops anchor` stored is taken on trust. Each signature must be by a key of the
 //! auditors' policy, over a tree that the ledger provably extends.
 
 use std::collections::BTreeSet;
@@ -85,7 +85,7 @@ impl Checker<'_> {
         let mut sections = [
             Section {
                 summary: ChecklistItem::from_result("Witnesses", cosigned).next_step(
-                    "An operator runs `candor anchor` with witnesses, and gives the console the \
+                    "An operator runs `candor ops anchor` with witnesses, and gives the console the \
                      auditors' policy with `--auditor-policy`.",
                 ),
                 purpose: "A witness cosigns only a ledger that extends the one it saw before, so \
@@ -94,7 +94,7 @@ impl Checker<'_> {
             },
             Section {
                 summary: ChecklistItem::from_result("Time stamps", stamped).next_step(
-                    "An operator runs `candor anchor` with a time-stamp authority, and adds it to \
+                    "An operator runs `candor ops anchor` with a time-stamp authority, and adds it to \
                      the auditors' policy.",
                 ),
                 purpose: "An RFC 3161 authority certifies that entries existed by a certain time.",
@@ -102,7 +102,7 @@ impl Checker<'_> {
             },
             Section {
                 summary: ChecklistItem::from_result("Daily anchors", anchored).next_step(
-                    "An operator has `candor anchor` write to the auditor's bucket each day, and \
+                    "An operator has `candor ops anchor` write to the auditor's bucket each day, and \
                      names it to the console with `--anchors`.",
                 ),
                 purpose: "A checkpoint in the auditor's own storage shows that nothing was \

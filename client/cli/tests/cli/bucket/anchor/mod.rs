@@ -1,4 +1,4 @@
-//! `candor anchor` with third-party witnesses, OpenSSL as the time-stamp authority, and a locked
+//! `candor ops anchor` with third-party witnesses, OpenSSL as the time-stamp authority, and a locked
 //! bucket. The operator then forks the ledger after its genesis.
 
 use std::fmt::Write as _;
@@ -205,7 +205,7 @@ fn check_evidence_and_exports(world: &World, cluster: &Cluster) {
         &[
             "candor: entry ",
             "is not witnessed after 1ms",
-            "`candor anchor`",
+            "`candor ops anchor`",
         ],
     );
     world.run(0, "checkpoint --out saved.note", &[]);
@@ -250,7 +250,7 @@ fn check_the_running_process(world: &World) {
     let running = command.arg("anchor").stderr(log(&world.root, "anchor.log"));
     let mut running = KillOnDrop(running.spawn().unwrap());
     wait_for_port(world.metrics_port);
-    world.run(1, "anchor --once", &["another `candor anchor` uses"]);
+    world.run(1, "anchor --once", &["another `candor ops anchor` uses"]);
     world.decide("loan-5", "approve");
     world.run(
         0,

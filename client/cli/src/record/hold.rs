@@ -1,0 +1,135 @@
+//! `candor hold`: sets, lifts and lists legal holds.
+
+use std::process::ExitCode;
+
+use candor_client::{Client, HoldChange};
+use candor_ledger::entry::Body;
+use candor_records::names::{self, display_subject};
+use candor_records::schema::field;
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use crate::common::admin::table;
+use crate::common::entry_status::{recorded_json, recorded_text};
+use crate::common::output::{Lines, Output};
+use crate::common::session::{self, Connection};
+
+/// Set, lift and list legal holds, which keep a case from being erased.
+#[derive(Subcommand)]
+#[command(after_help = "\
+Examples:
+  candor hold set loan-17 --approver legal --reason matter-2026-114
+  candor hold lift loan-17 --approver legal")]
+pub(crate) enum Command {
+    /// Keep all contents of a case, also later ones, from erasure and expiry.
+    Set(ChangeArgs),
+    /// End a hold. This erases nothing, and names the erasures that the hold has blocked.
+    Lift(ChangeArgs),
+    /// List the cases that are on hold, newest first.
+    List {
+        #[command(flatten)]
+        connection: Connection,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct ChangeArgs {
+    /// ID of the case, or of its session. `model:NAME/VERSION` stands for a model's own records.
+    case: String,
+    /// Who has decided this. It is permanent.
+    #[arg(long)]
+    approver: String,
+    /// A code for the reason, such as the number of a matter. It is permanent, so name no person.
+    #[arg(long)]
+    reason: Option<String>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode> {
+    session::block_on(async {
+        let args = match command {
+            Command::Set(args) | Command::Lift(args) => args,
+            Command::List { connection } => return list(&connection.client()?, output).await,
+        };
+        let client = args.connection.client()?;
+        let subject = super::parse_subject(&args.case)?;
+        let reason = args.reason.as_deref();
+
+        let change = if matches!(command, Command::Set(_)) {
+            client.set_hold(&subject, &args.approver, reason).await?
+        } else {
+            client.lift_hold(&subject, &args.approver, reason).await?
+        };
+        print_change(&change, output)
+    })
+}
+
+async fn list(client: &Client, output: Output) -> anyhow::Result<ExitCode> {
+    let mut rows = Vec::new();
+    let mut holds = Vec::new();
+    for hold in client.holds().await? {
+        let Body::RecordAdd(add) = &hold.entry.body else {
+            continue;
+        };
+        let subject = display_subject(&hold.entry.subject);
+        let since = hold.entry.time.to_string();
+        let approver = field::APPROVER.text().read(&add.record).map(names::display);
+        let reason = field::REASON_CODE
+            .text()
+            .read(&add.record)
+            .map(names::display);
+
+        holds.push(json!({
+            "subject": hold.entry.subject.to_string(),
+            "seq": hold.seq().0,
+            "since": since,
+            "approver": approver,
+            "reason": reason,
+        }));
+        rows.push([
+            subject,
+            since,
+            approver.unwrap_or_default().into(),
+            reason.unwrap_or_default().into(),
+        ]);
+    }
+
+    output.print(json!({ "holds": holds }), || {
+        if rows.is_empty() {
+            return "nothing is on hold".to_owned();
+        }
+        table(["case", "since", "approver", "reason"], rows.into_iter())
+    })
+}
+
+pub(super) fn print_change(change: &HoldChange, output: Output) -> anyhow::Result<ExitCode> {
+    for warning in &change.warnings {
+        eprintln!("warning: {warning}");
+    }
+
+    let waiting = change.waiting.iter().map(|erasure| {
+        json!({
+            "seq": erasure.seq.0,
+            "time": erasure.time.to_string(),
+            "person": erasure.person,
+            "roles": erasure.roles,
+            "reason": erasure.reason,
+            "approver": erasure.approver,
+        })
+    });
+    let mut fields = recorded_json(&change.recorded);
+    if let Some(fields) = fields.as_object_mut() {
+        fields.insert("waiting_erasures".to_owned(), waiting.collect());
+    }
+
+    output.print(fields, || {
+        let mut text = Lines::default();
+        text.push(format_args!("recorded   {}", change.recorded.entry.subject));
+        text.push(recorded_text(&change.recorded));
+        for erasure in &change.waiting {
+            text.push(format_args!("waiting    {erasure}"));
+        }
+        text.into_text()
+    })
+}
