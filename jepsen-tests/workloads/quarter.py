@@ -121,6 +121,8 @@ class Quarter:
     def report(self) -> Figures:
         page = self.folder / "quarter.html"
         console = [self.programs / "candor-console", "--config", self.ledger]
+        # The server's replica, which `candor report` uses too. Older builds lack that command.
+        console += ["--folder", self.ledger / "data/console"]
         period = ["--since=2026-01-01", "--until=2026-03-31"]
         written = measure(*console, "report", "--model=helper", *period, "--out", page)
         verify = [self.programs / "candor", "verify", page, "--trust", self.ledger / "policy"]

@@ -171,7 +171,8 @@ struct TrustArgs {
     /// Trust policy file. Default: the policy in the client configuration.
     #[arg(long, value_name = "FILE")]
     trust: Option<PathBuf>,
-    /// Client configuration file. Default: `$CANDOR_CONFIG`, then `./.candor-dev/client.toml`.
+    /// Client configuration file. Default: `$CANDOR_CONFIG`, then `./.candor-dev/client.toml`,
+    /// then `./ledger`.
     #[arg(long, value_name = "FILE", conflicts_with = "trust")]
     config: Option<PathBuf>,
     /// The branch, from `candor backup list`. Default: the one that the policy is for.

@@ -13,7 +13,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::rules::roles::Role;
 use candor_records::mandate::{Histogram, Limit, Mandate, Tail};
 use candor_records::schema::{ModelEvent, RecordFields, RecordKind, field};
-use clap::{Args, Subcommand};
+use clap::Args;
 use serde_json::{Value, json};
 
 use crate::common::entry_status::{recorded_json, recorded_text};

@@ -1,6 +1,7 @@
 //! Sets and lifts legal holds, and finds the erasures that a hold has blocked.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 

@@ -228,7 +228,21 @@ impl Client {
         position: Option<Seq>,
         size: u32,
     ) -> Result<SearchPage, Error> {
-        let first = NextPage::new(self.searches(search).await?).with_page_size(size);
+        self.find_in_period_before(search, None, position, size)
+            .await
+    }
+
+    /// Like [`Client::find_before`], for the entries that occurred in a period, if one is given.
+    #[doc(hidden)]
+    pub async fn find_in_period_before(
+        &self,
+        search: &Search,
+        period: Option<RangeInclusive<Micros>>,
+        position: Option<Seq>,
+        size: u32,
+    ) -> Result<SearchPage, Error> {
+        let mut first = NextPage::new(self.searches(search).await?).with_page_size(size);
+        first.period = period;
         self.find_from(first, position).await
     }
 

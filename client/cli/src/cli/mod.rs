@@ -36,6 +36,7 @@ impl Arguments {
 }
 
 #[derive(Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process has one")]
 enum Command {
     #[cfg(feature = "server")]
     Serve(serve::Arguments),

@@ -48,7 +48,8 @@ pub(crate) struct ClusterFlags {
     #[arg(long, global = true, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// Client configuration file that supplies the defaults. Default: `$CANDOR_CONFIG`, then
-    /// `./.candor-dev/client.toml`.
+    /// `./.candor-dev/client.toml`,
+    /// then `./ledger`.
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Timeout for the command.

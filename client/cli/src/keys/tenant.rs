@@ -77,7 +77,8 @@ pub(crate) enum Command {
         /// Key ring to derive it from. Default: the configured ring.
         #[arg(long, value_name = "FILE")]
         ring: Option<PathBuf>,
-        /// Client configuration file. Default: `$CANDOR_CONFIG`, then `./.candor-dev/client.toml`.
+        /// Client configuration file. Default: `$CANDOR_CONFIG`, then `./.candor-dev/client.toml`,
+        /// then `./ledger`.
         #[arg(long, value_name = "FILE", conflicts_with = "ring")]
         config: Option<PathBuf>,
     },

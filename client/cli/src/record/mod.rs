@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use candor_client::{ChangeOptions, Client, HoldChange, NewRecord, Recorded};
+use candor_client::{ChangeOptions, Client, NewRecord, Recorded};
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
@@ -16,7 +16,7 @@ use serde_json::json;
 
 use crate::common::entry_status::{recorded_json, recorded_text};
 use crate::common::error::Usage;
-use crate::common::output::{Lines, Output};
+use crate::common::output::Output;
 use crate::common::session::{self, Connection};
 
 mod complete;

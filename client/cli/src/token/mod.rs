@@ -91,7 +91,7 @@ pub(crate) fn run(mut args: Arguments, output: Output) -> anyhow::Result<ExitCod
     match &mut args.command {
         Command::Create(args) => args.flags.prefer(owner::ADMINISTRATOR),
         Command::Expire { flags, .. } | Command::Revoke { flags, .. } => {
-            flags.prefer(owner::ADMINISTRATOR)
+            flags.prefer(owner::ADMINISTRATOR);
         }
         Command::List { .. } | Command::Whoami { .. } => {}
     }

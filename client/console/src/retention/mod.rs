@@ -354,8 +354,12 @@ impl Rule {
             return Ok(None);
         };
         let preset = PRESETS.iter().find(|preset| preset.name == name);
-        let preset = preset
-            .with_context(|| format!("unknown preset `{name}`; the presets are:\n{}", presets()))?;
+        let preset = preset.with_context(|| {
+            format!(
+                "unknown preset `{name}`; the presets are: {}",
+                PRESETS.map(|preset| preset.name).join(", ")
+            )
+        })?;
         Ok(Some(preset))
     }
 

@@ -1,11 +1,13 @@
 //! `GET /records`.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use axum::http::Method;
 use candor_client::{Client, Error, Recorded, Search};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -21,10 +23,6 @@ const MAX_LIMIT: u32 = 500;
 
 /// The time after which a search that finds little returns what it has, with a cursor.
 const SEARCH_TIME: Duration = Duration::from_secs(2);
-
-/// The most by which a record's stated time is expected to lead its entry's. Older entries end a
-/// search by time, so that its cost does not depend on the history before the period.
-const MAX_LEAD_US: u64 = 24 * 60 * 60 * 1_000_000;
 
 pub(super) fn operation() -> ApiOperation {
     let declaration = Declaration {
@@ -122,12 +120,11 @@ async fn search(client: &Client, query: &Query) -> Result<(Vec<Recorded>, Option
     let deadline = Instant::now() + SEARCH_TIME;
 
     // One more than the limit shows whether another page follows.
-    let mut page = client.find_before(&search, start, query.limit + 1).await?;
+    let mut page = client
+        .find_in_period_before(&search, query.period(), start, query.limit + 1)
+        .await?;
     loop {
         for item in page.entries {
-            if query.predates_period(&item) {
-                return Ok((matches, None));
-            }
             if !is_before_cursor(&item.seq()) || !query.admits(&item) {
                 continue;
             }
@@ -178,21 +175,21 @@ impl Query {
 
     /// Applies the criteria that the nodes have no index for.
     fn admits(&self, item: &Recorded) -> bool {
-        let time = item.occurred();
         // Together with a model, the version was already part of the search.
         let has_version = |RawName(version): &RawName| {
             let version = candor_records::names::name(version);
             self.model.is_some() || field(&item.entry, "model_version") == Some(&*version)
         };
         matches!(item.entry.body, Body::RecordAdd(_))
-            && self.from.as_ref().is_none_or(|Time(from)| *from <= time)
-            && self.to.as_ref().is_none_or(|Time(to)| time <= *to)
             && self.model_version.as_ref().is_none_or(has_version)
     }
 
-    /// Checks whether a record was written so long before `from` that the search can end.
-    fn predates_period(&self, item: &Recorded) -> bool {
-        let latest = item.entry.time.0.saturating_add(MAX_LEAD_US);
-        self.from.as_ref().is_some_and(|Time(from)| latest < from.0)
+    fn period(&self) -> Option<RangeInclusive<Micros>> {
+        if self.from.is_none() && self.to.is_none() {
+            return None;
+        }
+        let from = self.from.as_ref().map_or(Micros(0), |Time(from)| *from);
+        let to = self.to.as_ref().map_or(Micros::MAX, |Time(to)| *to);
+        Some(from..=to)
     }
 }

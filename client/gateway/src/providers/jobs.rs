@@ -73,6 +73,11 @@ impl JobResults {
         for line in lines.take(chunk) {
             if self.results.len() < RESULTS_MAX {
                 self.results.extend(parse_batch_line(&line));
+                if self.results.len() == RESULTS_MAX {
+                    tracing::warn!(
+                        "only the first {RESULTS_MAX} results of a batch are recorded: split larger batches"
+                    );
+                }
             }
         }
     }
@@ -100,7 +105,10 @@ fn parse_batch_line(line: &[u8]) -> Option<JobResult> {
     // Any downloaded file passes here, so skip the lines of other files without parsing them.
     memchr::memmem::find(line, b"\"custom_id\"")?;
 
-    let line: Value = serde_json::from_slice(line).ok()?;
+    let Ok(line) = serde_json::from_slice::<Value>(line) else {
+        tracing::warn!("a line of a batch's results is not JSON, and is not recorded");
+        return None;
+    };
     let message = line.at("result").at("message");
     let body = line.at("response").at("body");
     let mut result = match body.text("object") {

@@ -272,6 +272,11 @@ impl Call {
             if !is_complete || outcome.body.is_truncated() {
                 fields.insert(field::CONTENTS.name().to_owned(), "partial".into());
             }
+        } else if self.route.settings.store_content && self.parsed.is_unreadable {
+            tracing::warn!(
+                call = self.number,
+                "the contents of an unreadable request are not stored, because no erasure would find them: send `x-candor-person`"
+            );
         }
 
         PendingRecord {

@@ -472,7 +472,7 @@ fn lock(folder: &Path) -> io::Result<File> {
 
 pub(crate) fn preserve_damaged_lines(segment: &Path, folder: &Path) -> io::Result<()> {
     let copy = preserve_damaged(segment, folder, DAMAGED_FILE)?;
-    tracing::warn!(file = %copy.display(), "the journal is damaged: some calls may have no outcome");
+    tracing::warn!(file = %copy.display(), "the journal is damaged: some calls may have no outcome, and ingested records may be lost");
     Ok(())
 }
 

@@ -14,7 +14,7 @@ use super::validation::is_repeated;
 use crate::api::principal::Right;
 use crate::commit::precondition::{Precondition, Refusal};
 use crate::env::Env;
-use crate::error::{ApiError, ErrorCode};
+use crate::error::ApiError;
 
 impl<E: Env> Api<E> {
     async fn get_register(

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use candor_ledger::escape::escaped;
 use candor_ledger::expiry::{Obstacle, Totals};
-use clap::{Args, ValueEnum};
+use clap::Args;
 use serde_json::{Value, json};
 use tokio::task::block_in_place;
 

@@ -46,7 +46,9 @@ struct ModelsPage {
     choices: Choices,
     versions: Table,
     chart: Chart,
-    tables: Vec<Table>,
+    /// `None` in a large ledger, because the query reads all history.
+    unapproved: Option<Table>,
+    changes: Table,
     as_of: String,
 }
 
@@ -74,11 +76,17 @@ async fn list(State(console): Shared, _: User) -> PageResult {
         .filtered_view(PageFilter::from_frame(&frame))
         .await?;
     let judge = Judge::load(&view.snapshot, &console.folder)?;
+    let unapproved = async {
+        if super::recent::start(&view.snapshot).is_some() {
+            return Ok(None);
+        }
+        view.table("without-approval").await.map(Some)
+    };
     let (versions, figures, choices, unapproved, changes) = tokio::try_join!(
         versions_table(&view, &judge),
         Figures::load(&view, &frame.range),
         view.filter.choices(&view.tables),
-        view.table("without-approval"),
+        unapproved,
         view.table("model-changes"),
     )?;
 
@@ -86,7 +94,8 @@ async fn list(State(console): Shared, _: User) -> PageResult {
         choices,
         versions,
         chart: figures.models_chart(),
-        tables: vec![unapproved, changes],
+        unapproved,
+        changes,
         as_of: view.snapshot.as_of(),
     })
 }
