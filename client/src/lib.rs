@@ -84,6 +84,8 @@ mod follower;
 mod index;
 mod local;
 pub mod operator;
+#[doc(hidden)]
+pub mod owner;
 mod point_in_time;
 mod proof;
 mod range;
@@ -119,8 +121,6 @@ pub use index::{IndexProofs, wire as index_wire};
 pub use local::LocalLedger;
 #[doc(hidden)]
 pub use local::directory::{DirectoryLock, LedgerDirectory, LockFile};
-#[doc(hidden)]
-pub use local::owner;
 pub use operator::Operator;
 pub use proof::checkpoint::{AsOf, VerifiedCheckpoint};
 pub use proof::misbehaviour::{ContradictingEntry, Misbehaviour};

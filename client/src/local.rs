@@ -3,7 +3,6 @@
 //! The server is a process of its own, so that it depends on none of the clients that share it.
 
 pub(crate) mod directory;
-pub mod owner;
 mod read_only;
 
 use std::io::{self, BufRead as _, BufReader, Write as _};

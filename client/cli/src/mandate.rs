@@ -5,9 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow};
-use candor_client::Client;
-use candor_client::owner;
-use candor_client::{ChangeOptions, NewRecord, Story};
+use candor_client::{ChangeOptions, Client, NewRecord, Story, owner};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::escape::escaped;
 use candor_ledger::rules::roles::Role;

@@ -10,7 +10,7 @@ use clap_complete::Shell;
 use crate::common::output::{Output, write_data};
 #[cfg(feature = "server")]
 use crate::{anchor, config, feed, init, node};
-use crate::{certs, cli, console, keys, tenant};
+use crate::{certs, console, keys, tenant};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -61,7 +61,12 @@ pub(crate) struct ManPagesArgs {
     folder: PathBuf,
 }
 
-pub(crate) fn run(command: Command, output: Output) -> anyhow::Result<ExitCode> {
+/// `root` defines the whole command line, for completions and man pages.
+pub(crate) fn run(
+    command: Command,
+    root: fn() -> clap::Command,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
     match command {
         #[cfg(feature = "server")]
         Command::Init(args) => init::run(*args, output),
@@ -79,22 +84,22 @@ pub(crate) fn run(command: Command, output: Output) -> anyhow::Result<ExitCode> 
         Command::Certs(command) => certs::run(&command),
         #[cfg(feature = "server")]
         Command::Config(command) => config::run(&command, output),
-        Command::Completions(args) => completions(&args),
-        Command::ManPages(args) => man_pages(&args),
+        Command::Completions(args) => completions(&args, root()),
+        Command::ManPages(args) => man_pages(&args, root()),
     }
 }
 
-fn completions(args: &CompletionsArgs) -> anyhow::Result<ExitCode> {
+fn completions(args: &CompletionsArgs, mut root: clap::Command) -> anyhow::Result<ExitCode> {
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut cli::command(), "candor", &mut script);
+    clap_complete::generate(args.shell, &mut root, "candor", &mut script);
     write_data(&script)?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn man_pages(args: &ManPagesArgs) -> anyhow::Result<ExitCode> {
+fn man_pages(args: &ManPagesArgs, root: clap::Command) -> anyhow::Result<ExitCode> {
     let folder = &args.folder;
     std::fs::create_dir_all(folder)
-        .and_then(|()| clap_mangen::generate_to(cli::command(), folder))
+        .and_then(|()| clap_mangen::generate_to(root, folder))
         .with_context(|| format!("cannot write to `{}`", folder.display()))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -100,7 +100,8 @@ fn describe(options: &RestoreOptions, restored: &Restored) -> String {
     } else {
         text.push("Repeat any erasure or legal hold from after that time, and never use the old directory again.");
         text.push(format_args!(
-            "Auditors need the new `{directory}/policy` for new evidence."
+            "Auditors need the new `{directory}/policy` for new evidence. First copy it to each \
+             application that has a configuration of its own, whose writes otherwise seem to fail."
         ));
         if restored.backup_problem.is_none() {
             text.push(format_args!(

@@ -3,8 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::ensure;
-use candor_client::Client;
-use candor_client::owner;
+use candor_client::{Client, owner};
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::name_problem;
 use candor_ledger::rules::roles::{NOW, Role, RoleChange, RoleEntry, Tenure};

@@ -37,8 +37,8 @@ pub(crate) struct Arguments {
     /// administrator's token.
     #[arg(long, hide = true)]
     pub(crate) for_candor: bool,
-    /// The directory of the console's replica of the ledger. Default: `./candor-console`, or if that
-    /// does not exist, `data/console` in a ledger's directory.
+    /// The directory of the console's replica of the ledger. Default: `data/console` in a
+    /// ledger's directory, and otherwise `./candor-console`.
     #[arg(long, value_name = "DIR", global = true, help_heading = "Replica")]
     pub(crate) folder: Option<PathBuf>,
     /// The directory with `NAME.url` and `NAME.secret` for each webhook of the settings. Keep it
@@ -209,7 +209,8 @@ pub(crate) enum FindingsCommand {
         /// Accept the risk, instead of naming a remedy.
         #[arg(long, conflicts_with = "remedy")]
         accept_risk: bool,
-        /// What was done, and why. It is stored as erasable content.
+        /// What was done, and why. It is stored as erasable content, and a report with
+        /// contents shows it, also to the person concerned.
         #[arg(long)]
         note: String,
     },

@@ -43,6 +43,7 @@ mod publish;
 mod replica;
 mod reports;
 mod retention;
+mod retention_command;
 mod settings;
 mod sql;
 mod task_log;
@@ -227,14 +228,13 @@ async fn run_with_ledger(arguments: Arguments) -> anyhow::Result<()> {
 }
 
 /// A command shares the replica of `candor serve`, so that both have the same findings, and expiry
-/// has one copy to reach. A directory that is in use stays so, because it may hold settings.
+/// has one copy to reach.
 fn default_folder(for_candor: bool, client: &Client) -> PathBuf {
-    let own = PathBuf::from("candor-console");
     match client.local_ledger() {
-        Some(ledger) if for_candor && client.tenant() == "default" && !own.is_dir() => {
+        Some(ledger) if for_candor && client.tenant() == "default" => {
             ledger.config_file().with_file_name(owner::CONSOLE_DATA)
         }
-        _ => own,
+        _ => PathBuf::from("candor-console"),
     }
 }
 
@@ -288,7 +288,7 @@ async fn run_with_replica(
         Command::Analysis(command) => run_analysis(&replica, command, format).await,
         Command::Alerts(command) => run_findings(&replica, folder, command, format).await,
         Command::Retention(command) => {
-            retention::command::run(&replica, folder, command, format).await
+            retention_command::run(&replica, folder, command, format).await
         }
         Command::Sql { sql, args } => run_query(&replica, &sql, None, args, format).await,
         Command::Query { name, args, .. } => {

@@ -220,6 +220,24 @@ class Property(Traffic):
 
 
 class Tasks(Traffic):
+    def test_a_hold_under_the_id_of_a_session_keeps_its_chat(self):
+        self.start()
+        ann = new_id()
+        session = f"chat {new_id()}"
+        self.assertNotEqual(attempt(PROGRAM, "hold", "set", session, "--approver=x").returncode, 0)
+        self.ask(ann, [user(new_id())], {"x-session-id": session}, user=ann)
+        self.wait_until_recorded()
+
+        run("hold", "set", session, "--approver=legal")
+        self.assertIn(self.calls[0].case, run("hold", "list"))
+        erase("--person", ann)
+        self.assertEqual(len(self.readable()), 2)
+
+        self.client.lift_hold(session, approver="legal")
+        self.assertNotIn(self.calls[0].case, run("hold", "list"))
+        erase("--person", ann)
+        self.assertEqual(self.readable(), set())
+
     def test_an_officer_holds_reviews_and_erases_the_copies_of_a_conversation(self):
         self.start()
         ann = new_id()

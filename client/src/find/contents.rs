@@ -64,8 +64,8 @@ pub(super) struct Candidate {
     occurred: Micros,
     roles: Vec<String>,
     is_partial: bool,
-/// Whether it is a call whose words can only be among its erasable fields, as after an import.
-has_only_fields: bool,
+    /// Whether it is a call whose words can only be among its erasable fields, as after an import.
+    has_only_fields: bool,
     /// Whether it is a span, a log record or a callback.
     pub(super) is_report: bool,
 }
@@ -115,7 +115,7 @@ impl Candidate {
         let has_messages = roles.iter().any(|role| role != ERASABLE_FIELDS_ROLE);
         let is_partial = record.has(field::CONTENTS);
         let has_only_fields = record.is_a(RecordKind::Inference) && !has_messages;
-let missing = if has_only_fields && roles.is_empty() {
+        let missing = if has_only_fields && roles.is_empty() {
             Some(NotSearched::NotStored)
         } else {
             is_partial.then_some(NotSearched::Partial)
@@ -135,7 +135,8 @@ let missing = if has_only_fields && roles.is_empty() {
         let candidate = Self {
             entry: record.entry.clone(),
             occurred: record.occurred(),
-            roles, has_only_fields,
+            roles,
+            has_only_fields,
             is_partial,
             is_report: matches!(observer, Some(Observer::Callback | Observer::Telemetry)),
         };
@@ -185,8 +186,10 @@ async fn search_case(
 
             let found = match reader.read(seq, role).await {
                 Ok(content) => {
-if record.has_only_fields && !has_message_field(&content) { result.not_searched.insert((seq, NotSearched::NotStored)); }
-let repeats_searched = REQUESTS.contains(&role.as_str())
+                    if record.has_only_fields && !has_message_field(&content) {
+                        result.not_searched.insert((seq, NotSearched::NotStored));
+                    }
+                    let repeats_searched = REQUESTS.contains(&role.as_str())
                         && content
                             .base()
                             .is_some_and(|base| searched.contains(&(base, role.as_str())));
@@ -218,8 +221,19 @@ let repeats_searched = REQUESTS.contains(&role.as_str())
 
 /// Whether a record's erasable fields have one that logs use for a prompt or a response.
 fn has_message_field(fields: &StoredContent) -> bool {
-    const NAMES: [&str; 8] = ["answer", "completion", "input", "messages", "output", "prompt", "request", "response"];
-    let Ok(whole) = fields.whole() else { return false; };
+    const NAMES: [&str; 8] = [
+        "answer",
+        "completion",
+        "input",
+        "messages",
+        "output",
+        "prompt",
+        "request",
+        "response",
+    ];
+    let Ok(whole) = fields.whole() else {
+        return false;
+    };
     let fields: serde_json::Value = serde_json::from_slice(&whole.value).unwrap_or_default();
     NAMES.iter().any(|name| fields.get(name).is_some())
 }

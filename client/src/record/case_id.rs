@@ -9,7 +9,8 @@ use candor_ledger::fingerprint::name_problem;
 use candor_ledger::rules::id_name;
 use candor_proto::ErrorCode;
 use candor_records::action::Link;
-use candor_records::schema::{CaptureMethod, field};
+use candor_records::names;
+use candor_records::schema::{CaptureMethod, HoldAction, RecordKind, field};
 use candor_records::turn::TurnId;
 use candor_records::view::Record;
 use tokio::time::Instant;
@@ -90,8 +91,9 @@ impl Client {
         }
     }
 
-    /// Moves each record that has a turn's ID to the case of that turn. [`Client::add_records`] does
-    /// this itself, but a search for duplicates must come after it.
+    /// Moves each record that has a turn's ID to the case of that turn, and each hold that has a
+    /// session's ID to the case of that session. [`Client::add_records`] does this itself,
+    /// but a search for duplicates must come after it.
     ///
     /// # Errors
     /// See [`Client::turn_cases`].
@@ -109,9 +111,44 @@ impl Client {
             let record = record.borrow_mut();
             if let Some(case) = turn_of(&record.subject).and_then(|turn| cases.get(&turn)) {
                 record.subject = Subject::Decision(case.clone());
+            } else if record.kind == RecordKind::Hold {
+                match Box::pin(self.case_to_hold(record)).await {
+                    Ok(Some(case)) => record.subject = Subject::Decision(case),
+                    Err(error) if error.fault() == Fault::World => return Err(error),
+                    // A token that may only append can still set a hold, and gets a warning.
+                    Ok(None) | Err(_) => {}
+                }
             }
         }
         Ok(())
+    }
+
+    /// Returns the other case that a hold's ID leads to. An erasure follows such an ID, so a hold must.
+    async fn case_to_hold(&self, hold: &NewRecord) -> Result<Option<String>, Error> {
+        let Subject::Decision(id) = &hold.subject else {
+            return Ok(None);
+        };
+        let Some(case) = self.case_of(&names::display(id)).await? else {
+            return Ok(None);
+        };
+
+        let trail = self.trail_or_empty(&hold.subject).await?;
+        let own: Vec<_> = trail
+            .entries
+            .iter()
+            .filter_map(|event| Record::of(&event.entry))
+            .collect();
+        if own.iter().any(|record| !record.is_a(RecordKind::Hold)) {
+            return Ok(None);
+        }
+
+        // A hold that was set under this ID before the session began must be lifted there.
+        let is_lift = |fields| field::HOLD_ACTION.read(fields) == Some(HoldAction::Lift);
+        let is_held = own.last().is_some_and(|last| !is_lift(&last.body.record));
+        if is_held && is_lift(&hold.record) {
+            return Ok(None);
+        }
+        Ok(Some(case))
     }
 
     /// Returns the other case that a text stands for, if it is a turn's ID.

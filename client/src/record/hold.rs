@@ -1,7 +1,6 @@
 //! Sets and lifts legal holds, and finds the erasures that a hold has blocked.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 

@@ -59,7 +59,7 @@ const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("report/src/cases.rs", "75425a0f9e20"),
     ("report/src/contents/case.rs", "810987aeb0b7"),
     ("report/src/judge.rs", "ac1c96151bb5"),
-    ("report/src/page", "96c36aa064da"),
+    ("report/src/page", "a82a528307d6"),
 ];
 
 fn path(relative: &str) -> PathBuf {

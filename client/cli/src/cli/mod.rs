@@ -95,7 +95,7 @@ enum Command {
 }
 
 /// Returns the definition of the whole command line.
-pub(crate) fn command() -> clap::Command {
+fn command() -> clap::Command {
     let root = former::hide_superseded(Arguments::command());
     let template = help::template(&root);
     root.help_template(template)
@@ -201,7 +201,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Token(args) => token::run(args, output),
         Command::Role(args) => role::run(&args, output),
         Command::Cluster(args) => cluster::run(args, output),
-        Command::Ops(command) => ops::run(command, output),
+        Command::Ops(command) => ops::run(command, self::command, output),
         #[cfg(feature = "server")]
         Command::Dev(args) => dev::run(&args),
     }

@@ -39,8 +39,13 @@ impl Trial {
         }
 
         let is_approver = is_approver(client, &actor).await?;
+        let is_programs_actor = client.local_ledger().is_some() && actor == "owner";
         let actor = escaped(&actor);
-        let grant = format!("an administrator must first run `candor role grant approve {actor}`");
+        let grant = if is_programs_actor {
+            "first run `candor role grant approve administrator`, because your programs decide as `owner`".to_owned()
+        } else {
+            format!("an administrator must first run `candor role grant approve {actor}`")
+        };
         let objection = match is_approver {
             Some(true) => None,
             Some(false) => Some(format!("an approval by `{actor}` does not count: {grant}")),

@@ -2,8 +2,9 @@
 
 use std::process::ExitCode;
 
-use candor_client::{Client, HoldChange};
-use candor_ledger::entry::Body;
+use anyhow::ensure;
+use candor_client::{Client, ErrorCode, HoldChange};
+use candor_ledger::entry::{Body, Subject};
 use candor_records::names::{self, display_subject};
 use candor_records::schema::field;
 use clap::{Args, Subcommand};
@@ -57,12 +58,30 @@ pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode>
         let reason = args.reason.as_deref();
 
         let change = if matches!(command, Command::Set(_)) {
+            if !args.case.starts_with("decision:") {
+                require_records(&client, &subject).await?;
+            }
             client.set_hold(&subject, &args.approver, reason).await?
         } else {
             client.lift_hold(&subject, &args.approver, reason).await?
         };
         print_change(&change, output)
     })
+}
+
+/// A hold under a wrong ID looks like protection, and gives none.
+async fn require_records(client: &Client, subject: &Subject) -> anyhow::Result<()> {
+    let has_records = match client.case_trail(subject).await {
+        Ok(trail) => !trail.entries.is_empty(),
+        // Any other failure, such as a token that may not read, is a warning of the hold.
+        Err(error) => error.error_code() != Some(ErrorCode::UnknownFingerprint),
+    };
+    ensure!(
+        has_records,
+        "nothing was put on hold, because no single case has this ID: look it up with \
+         `candor record find ID`. To hold a case that has no records yet, write `decision:ID`"
+    );
+    Ok(())
 }
 
 async fn list(client: &Client, output: Output) -> anyhow::Result<ExitCode> {

@@ -268,12 +268,10 @@ async fn only_the_administrator_of_a_new_directory_can_appoint_another() {
     let folder = folder.path();
     let (ledger, _client) = open(&folder.join("ledger")).await;
 
-    let by_owner = "role grant approve board --config ledger";
+    let by_owner = "role grant approve board --config ledger/client.toml";
     assert!(fail(folder, by_owner).contains("administer"));
-    succeed(
-        folder,
-        "role grant administer owner --config ledger/administrator.toml",
-    );
+    // Without a file, the command finds the directory, and its administrator.
+    succeed(folder, "role grant administer owner");
     succeed(folder, by_owner);
     ledger.close().await;
 }

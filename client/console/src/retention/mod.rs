@@ -15,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 
 mod answers;
-pub(crate) mod command;
 mod due;
 pub(crate) mod early;
 mod examined;

@@ -161,8 +161,8 @@ class BufferedClient:
     def close(self) -> None:
         """Waits up to `close_timeout` seconds for the ledger, then stops sending.
 
-        Records that remain are logged as a warning, and sent by `candor record spool drain` or by the
-        next client on the same spool. It runs automatically when the process ends.
+        Records that remain are logged as a warning, and sent by `candor record spool drain` or by
+        the next client on the same spool. It runs automatically when the process ends.
         """
         try:
             _open.remove(self)

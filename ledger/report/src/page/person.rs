@@ -77,7 +77,11 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     });
     let is_reason = |(label, _): &(String, String)| REASONS.contains(&label.as_str());
     let (reasons, inputs): (Vec<_>, Vec<_>) = contents.partition(is_reason);
-    let reasons: Vec<_> = reasons.into_iter().map(|(_, text)| text).collect();
+    let mut reasons: Vec<_> = reasons.into_iter().map(|(_, text)| text).collect();
+    if case.revision >= Revision::V4 {
+        let outputs = inputs.iter().filter(|(label, _)| label == "output");
+        reasons.extend(outputs.flat_map(|(_, text)| reasons_in_output(text)));
+    }
     let shows_contents = !inputs.is_empty() || case.contents.transcript.is_some();
     let explanation = match reasons.as_slice() {
         [] => explain_missing_reasons(case, record, shows_contents),
@@ -121,6 +125,24 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     }
     timelines::write_conversation(page, &case.contents, &case.entries, case.revision);
     timelines::write_download_link(page, selection, case);
+}
+
+/// Returns the reasons that are members of a result in JSON, as Python's logger stores them.
+fn reasons_in_output(text: &str) -> Vec<String> {
+    let output: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
+    let mut reasons = Vec::new();
+    for member in REASONS.iter().filter_map(|name| output.get(name)) {
+        let items = member
+            .as_array()
+            .map_or(std::slice::from_ref(member), Vec::as_slice);
+        for item in items.iter().filter(|item| !item.is_null()) {
+            reasons.push(
+                item.as_str()
+                    .map_or_else(|| item.to_string(), str::to_owned),
+            );
+        }
+    }
+    reasons
 }
 
 /// Says why the report has no reasons for a decision.

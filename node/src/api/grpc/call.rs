@@ -143,10 +143,14 @@ pub(super) fn missing_right(action: &str, rights: &[Right]) -> ApiError {
         Some(Right::Operate | Right::Admin) => "--for operator".to_owned(),
         first => format!("--rights {}", first.map_or("RIGHT", |right| right.as_str())),
     };
-    let message = format!(
+    let mut message = format!(
         "{action} requires the right `{}`: an administrator can run `candor token create {flags} --actor NAME`",
         names.join("` or `")
     );
+    // Erasing and closing a finding begin with a record too, and then need more.
+    if rights.first() == Some(&Right::Append) {
+        message.push_str(", or `--for officer` for somebody who also erases and resolves");
+    }
     ApiError::new(ErrorCode::PermissionDenied, message)
 }
 

@@ -97,6 +97,7 @@ impl Directory {
 
         let branch = stored::own_branch(&root, &source).await?;
         let lag = stored::oldest_missing(&branch, &source).await?.map(age);
+        stored::keys::require_intact(&branch).await?;
         anyhow::ensure!(
             !self.has_recovery_key || stored::keys::are_stored(&branch).await?,
             "`{location}` lacks the keys"

@@ -1,8 +1,10 @@
 //! The keys and settings of a ledger's directory, encrypted with `age` to its recovery key.
 //!
 //! ```text
-//! keys/N-DIGEST   a JSON object: the path of each file, and its bytes in hexadecimal
+//! keys/N-CHECKSUM-DIGEST   a JSON object: the path of each file, and its bytes in hexadecimal
 //! ```
+//!
+//! The digest is of that object. The checksum is of the file, so that damage shows without the key.
 //!
 //! A set is stored before the entries that need it, and the previous one stays until those are
 //! copied. So one of them fits wherever the backup ends.
@@ -127,6 +129,32 @@ pub async fn are_stored(branch: &Location) -> anyhow::Result<bool> {
     Ok(!list(branch).await?.is_empty())
 }
 
+/// Fails if a branch's newest set of keys is damaged.
+pub async fn require_intact(branch: &Location) -> anyhow::Result<()> {
+    if let Some((_, name)) = list(branch).await?.pop() {
+        ensure!(
+            !is_damaged(branch, &name).await?,
+            "the backup's `{name}` is damaged, and a restore needs these keys: restart `candor serve`, \
+             which stores them again"
+        );
+    }
+    Ok(())
+}
+
+async fn is_damaged(branch: &Location, name: &str) -> anyhow::Result<bool> {
+    let parts: Vec<_> = name.split('-').collect();
+    let [_, expected, _] = parts.as_slice() else {
+        return Ok(false);
+    };
+    // A newer set may have replaced it meanwhile.
+    let bytes = branch.storage.read(name).await?;
+    Ok(bytes.is_some_and(|bytes| checksum(&bytes) != *expected))
+}
+
+fn checksum(ciphertext: &[u8]) -> String {
+    format!("{:.16}", digest(ciphertext))
+}
+
 impl Owner {
     /// Describes the working directory.
     pub fn new(read_keys: ReadKeys, client: PathBuf) -> anyhow::Result<Self> {
@@ -173,14 +201,14 @@ impl Owner {
         }
 
         let (mut number, mut name) = list(branch).await?.pop().unwrap_or_default();
-        if is_forced || !name.ends_with(&suffix) {
+        if is_forced || !name.ends_with(&suffix) || is_damaged(branch, &name).await? {
             let recipient: Recipient = recipient
                 .trim()
                 .parse()
                 .map_err(|_| anyhow!("the recipient of the recovery key is damaged"))?;
             let ciphertext = bytes::Bytes::from(age::encrypt(&recipient, &plaintext)?);
             number += 1;
-            name = format!("{FOLDER}/{number:012}{suffix}");
+            name = format!("{FOLDER}/{number:012}-{}{suffix}", checksum(&ciphertext));
             branch.storage.write(&name, ciphertext.clone()).await?;
             ensure!(
                 branch.storage.read(&name).await? == Some(ciphertext),

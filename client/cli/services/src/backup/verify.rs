@@ -54,6 +54,7 @@ pub async fn verify(
     let verify = async {
         let mut verified = verify_files(location, &manifest, policy, progress).await?;
         verify_tail(location, &manifest, policy, &mut verified).await?;
+        super::keys::require_intact(location).await?;
         anyhow::Ok(verified)
     };
     let verified = Box::pin(verify).await;

@@ -8,11 +8,11 @@ use candor_ledger::time::Micros;
 use candor_records::findings::Kind;
 use serde_json::json;
 
-use super::Rules;
-use super::expiry::{self, command::ExpireArgs};
 use crate::args::RetentionCommand;
 use crate::findings;
 use crate::replica::Replica;
+use crate::retention::Rules;
+use crate::retention::expiry::{self, command::ExpireArgs};
 use crate::sql::Tables;
 use crate::sql::output::{self, Format};
 
