@@ -23,6 +23,7 @@ from pathlib import Path
 TIMEOUT_SECONDS = 300
 NO_CLUSTER = "<!-- no cluster -->"
 THREE_NODES = "<!-- three nodes -->"
+STORED_CONTENTS = "<!-- stored contents -->"
 BLOCK = re.compile(
     r"^(?:<!-- (?P<key>file|exit|not run|varies): (?P<value>[^\n]*) -->\n)?"
     r"```(?P<language>\w*)\n(?P<code>.*?)^```\n"
@@ -137,8 +138,8 @@ def process_group(command: list[str], **options: object) -> Iterator[subprocess.
 
 
 @contextlib.contextmanager
-def cluster(nodes: int, directory: Path, log: Path, environment: dict[str, str]) -> Iterator[None]:
-    command = ["candor", "dev", "--no-demo", "--gateway", f"--nodes={nodes}"]
+def cluster(nodes: int, directory: Path, log: Path, environment: dict[str, str], *flags: str) -> Iterator[None]:
+    command = ["candor", "dev", "--no-demo", "--gateway", f"--nodes={nodes}", *flags]
     with (
         log.open("w") as file,
         process_group(command, cwd=directory, env=environment, stdout=file, stderr=file) as dev,
@@ -151,7 +152,7 @@ def cluster(nodes: int, directory: Path, log: Path, environment: dict[str, str])
         yield
 
 
-def run(examples: list[Example], programs: Path, nodes: int) -> list[str]:
+def run(examples: list[Example], programs: Path, nodes: int, *flags: str) -> list[str]:
     """Runs the examples of one page in one shell, and returns the output of each."""
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as name:
         scratch = Path(name)
@@ -166,7 +167,7 @@ def run(examples: list[Example], programs: Path, nodes: int) -> list[str]:
             if nodes:
                 environment["CANDOR_CONFIG"] = ".candor-dev/client.toml"
                 running.enter_context(
-                    cluster(nodes, directory, scratch / "cluster.log", environment)
+                    cluster(nodes, directory, scratch / "cluster.log", environment, *flags)
                 )
             process = running.enter_context(process_group(shell, cwd=directory, env=environment))
             process.wait(TIMEOUT_SECONDS)
@@ -187,7 +188,8 @@ def check(page: Path, programs: Path, update: bool) -> None:
     examples = list(examples_of(page, text))
     if not any(example.block["output"] is not None for example in examples):
         raise ExampleError("the page has no example with its output")
-    outputs = run(examples, programs, nodes_for(text))
+    flags = ["--store-content"] if STORED_CONTENTS in text else []
+    outputs = run(examples, programs, nodes_for(text), *flags)
     differences = []
     for example, actual in reversed(list(zip(examples, outputs, strict=True))):
         expected = example.block["output"]
