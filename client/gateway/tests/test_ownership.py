@@ -223,7 +223,7 @@ class Tasks(Traffic):
     def test_a_hold_under_the_id_of_a_session_keeps_its_chat(self):
         self.start()
         ann = new_id()
-        session = f"chat {new_id()}"
+        session = f"chat-{new_id()}"
         self.assertNotEqual(attempt(PROGRAM, "hold", "set", session, "--approver=x").returncode, 0)
         self.ask(ann, [user(new_id())], {"x-session-id": session}, user=ann)
         self.wait_until_recorded()
