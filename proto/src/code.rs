@@ -283,7 +283,7 @@ const CLIENT_CODES: &[[&str; 3]] = &[
     [
         "NOT_WITNESSED",
         "Witnesses did not cosign the entries in time.",
-        "Check that `candor anchor` runs and reaches its witnesses, then retry.",
+        "Check that `candor ops anchor` runs and reaches its witnesses, then retry.",
     ],
     [
         "REFUSED",

@@ -45,9 +45,9 @@ pub(crate) enum Command {
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
-  candor completions bash > ~/.local/share/bash-completion/completions/candor
-  candor completions zsh > ~/.zfunc/_candor    # any directory in $fpath
-  candor completions fish > ~/.config/fish/completions/candor.fish")]
+  candor ops completions bash > ~/.local/share/bash-completion/completions/candor
+  candor ops completions zsh > ~/.zfunc/_candor    # any directory in $fpath
+  candor ops completions fish > ~/.config/fish/completions/candor.fish")]
 pub(crate) struct CompletionsArgs {
     /// Shell to generate the script for.
     shell: Shell,
