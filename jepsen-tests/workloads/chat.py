@@ -18,6 +18,8 @@ CALLS_PER_SECOND = 25
 LITELLM_CALLS_PER_SECOND = 2
 EVENT_SECONDS = 0.015
 JOURNALED_CALLS = 200
+# For a minute after its start, the console has new entries sealed at once for its first visitor.
+WARM_UP_SECONDS = 62
 
 NGINX = """
 daemon off; master_process off; pid nginx.pid; events {{}}
@@ -81,6 +83,7 @@ class Chat:
     def proxies(self, seconds: int, litellm: Path | None) -> Figures:
         """The model answers at once, so the time to the first token is all that a proxy adds."""
         with self.serve() as pid:
+            time.sleep(WARM_UP_SECONDS)
             figures = self.paced("Candor", pid, seconds, CALLS_PER_SECOND)
 
         config = self.folder / "nginx.conf"
