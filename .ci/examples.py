@@ -138,7 +138,9 @@ def process_group(command: list[str], **options: object) -> Iterator[subprocess.
 
 
 @contextlib.contextmanager
-def cluster(nodes: int, directory: Path, log: Path, environment: dict[str, str], *flags: str) -> Iterator[None]:
+def cluster(
+    nodes: int, directory: Path, log: Path, environment: dict[str, str], *flags: str
+) -> Iterator[None]:
     command = ["candor", "dev", "--no-demo", "--gateway", f"--nodes={nodes}", *flags]
     with (
         log.open("w") as file,

@@ -429,7 +429,8 @@ impl Client {
                     from: period.map(|period| period.start().0),
                     to: period.map(|period| period.end().0),
                 });
-                Box::pin(channel.reads().search(request)).await
+                let response = Box::pin(channel.reads().search(request)).await?;
+                Ok(response.map(|response| response.page.unwrap_or_default()))
             }
         };
 

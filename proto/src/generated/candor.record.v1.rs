@@ -308,6 +308,13 @@ pub struct SearchRequest {
     #[prost(uint64, optional, tag = "3")]
     pub to: ::core::option::Option<u64>,
 }
+/// The result of a search within a period.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SearchResponse {
+    /// One page of the matches.
+    #[prost(message, optional, tag = "1")]
+    pub page: ::core::option::Option<FindResponse>,
+}
 /// The contents to read of one record.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadItem {
@@ -374,10 +381,10 @@ pub mod record_service_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Adds and finds records, and reads and erases their contents.
     #[derive(Debug, Clone)]
     pub struct RecordServiceClient<T> {
@@ -417,13 +424,14 @@ pub mod record_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             RecordServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -464,18 +472,25 @@ pub mod record_service_client {
         pub async fn batch_add(
             &mut self,
             request: impl tonic::IntoRequest<super::BatchAddRequest>,
-        ) -> std::result::Result<tonic::Response<super::BatchAddResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::BatchAddResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/candor.record.v1.RecordService/BatchAdd");
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.record.v1.RecordService/BatchAdd",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "candor.record.v1.RecordService",
-                "BatchAdd",
-            ));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("candor.record.v1.RecordService", "BatchAdd"));
             self.inner.unary(req, path, codec).await
         }
         /// Lists the entries that match a filter, newest first, with all proofs under one checkpoint.
@@ -483,11 +498,18 @@ pub mod record_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::FindRequest>,
         ) -> std::result::Result<tonic::Response<super::FindResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/candor.record.v1.RecordService/Find");
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.record.v1.RecordService/Find",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("candor.record.v1.RecordService", "Find"));
@@ -497,19 +519,27 @@ pub mod record_service_client {
         pub async fn read_content(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadContentRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadContentResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ReadContentResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/candor.record.v1.RecordService/ReadContent");
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.record.v1.RecordService/ReadContent",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "candor.record.v1.RecordService",
-                "ReadContent",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("candor.record.v1.RecordService", "ReadContent"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Erases an output or content on all nodes, for every subject of the tenant that references it.
@@ -518,12 +548,18 @@ pub mod record_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::EraseRequest>,
         ) -> std::result::Result<tonic::Response<super::EraseResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/candor.record.v1.RecordService/Erase");
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.record.v1.RecordService/Erase",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("candor.record.v1.RecordService", "Erase"));
@@ -538,7 +574,7 @@ pub mod record_service_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RecordServiceServer.
@@ -550,7 +586,10 @@ pub mod record_service_server {
         async fn batch_add(
             &self,
             request: tonic::Request<super::BatchAddRequest>,
-        ) -> std::result::Result<tonic::Response<super::BatchAddResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::BatchAddResponse>,
+            tonic::Status,
+        >;
         /// Lists the entries that match a filter, newest first, with all proofs under one checkpoint.
         async fn find(
             &self,
@@ -560,7 +599,10 @@ pub mod record_service_server {
         async fn read_content(
             &self,
             request: tonic::Request<super::ReadContentRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadContentResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ReadContentResponse>,
+            tonic::Status,
+        >;
         /// Erases an output or content on all nodes, for every subject of the tenant that references it.
         /// Appends `value.erase`.
         async fn erase(
@@ -590,7 +632,10 @@ pub mod record_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -645,9 +690,15 @@ pub mod record_service_server {
                 "/candor.record.v1.RecordService/BatchAdd" => {
                     #[allow(non_camel_case_types)]
                     struct BatchAddSvc<T: RecordService>(pub Arc<T>);
-                    impl<T: RecordService> tonic::server::UnaryService<super::BatchAddRequest> for BatchAddSvc<T> {
+                    impl<
+                        T: RecordService,
+                    > tonic::server::UnaryService<super::BatchAddRequest>
+                    for BatchAddSvc<T> {
                         type Response = super::BatchAddResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BatchAddRequest>,
@@ -684,16 +735,22 @@ pub mod record_service_server {
                 "/candor.record.v1.RecordService/Find" => {
                     #[allow(non_camel_case_types)]
                     struct FindSvc<T: RecordService>(pub Arc<T>);
-                    impl<T: RecordService> tonic::server::UnaryService<super::FindRequest> for FindSvc<T> {
+                    impl<
+                        T: RecordService,
+                    > tonic::server::UnaryService<super::FindRequest> for FindSvc<T> {
                         type Response = super::FindResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::FindRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as RecordService>::find(&inner, request).await };
+                            let fut = async move {
+                                <T as RecordService>::find(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -722,11 +779,15 @@ pub mod record_service_server {
                 "/candor.record.v1.RecordService/ReadContent" => {
                     #[allow(non_camel_case_types)]
                     struct ReadContentSvc<T: RecordService>(pub Arc<T>);
-                    impl<T: RecordService> tonic::server::UnaryService<super::ReadContentRequest>
-                        for ReadContentSvc<T>
-                    {
+                    impl<
+                        T: RecordService,
+                    > tonic::server::UnaryService<super::ReadContentRequest>
+                    for ReadContentSvc<T> {
                         type Response = super::ReadContentResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ReadContentRequest>,
@@ -763,16 +824,22 @@ pub mod record_service_server {
                 "/candor.record.v1.RecordService/Erase" => {
                     #[allow(non_camel_case_types)]
                     struct EraseSvc<T: RecordService>(pub Arc<T>);
-                    impl<T: RecordService> tonic::server::UnaryService<super::EraseRequest> for EraseSvc<T> {
+                    impl<
+                        T: RecordService,
+                    > tonic::server::UnaryService<super::EraseRequest> for EraseSvc<T> {
                         type Response = super::EraseResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::EraseRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as RecordService>::erase(&inner, request).await };
+                            let fut = async move {
+                                <T as RecordService>::erase(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -798,19 +865,25 @@ pub mod record_service_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -839,10 +912,10 @@ pub mod search_service_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Searches for many names at once. Nodes up to version 0.1.0 respond with UNIMPLEMENTED: use
     /// `RecordService.Find` with them.
     #[derive(Debug, Clone)]
@@ -883,13 +956,14 @@ pub mod search_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             SearchServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -929,18 +1003,25 @@ pub mod search_service_client {
         pub async fn batch_find(
             &mut self,
             request: impl tonic::IntoRequest<super::BatchFindRequest>,
-        ) -> std::result::Result<tonic::Response<super::BatchFindResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::BatchFindResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/candor.record.v1.SearchService/BatchFind");
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.record.v1.SearchService/BatchFind",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "candor.record.v1.SearchService",
-                "BatchFind",
-            ));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("candor.record.v1.SearchService", "BatchFind"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -952,7 +1033,7 @@ pub mod search_service_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with SearchServiceServer.
@@ -963,7 +1044,10 @@ pub mod search_service_server {
         async fn batch_find(
             &self,
             request: tonic::Request<super::BatchFindRequest>,
-        ) -> std::result::Result<tonic::Response<super::BatchFindResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::BatchFindResponse>,
+            tonic::Status,
+        >;
     }
     /// Searches for many names at once. Nodes up to version 0.1.0 respond with UNIMPLEMENTED: use
     /// `RecordService.Find` with them.
@@ -988,7 +1072,10 @@ pub mod search_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1043,9 +1130,15 @@ pub mod search_service_server {
                 "/candor.record.v1.SearchService/BatchFind" => {
                     #[allow(non_camel_case_types)]
                     struct BatchFindSvc<T: SearchService>(pub Arc<T>);
-                    impl<T: SearchService> tonic::server::UnaryService<super::BatchFindRequest> for BatchFindSvc<T> {
+                    impl<
+                        T: SearchService,
+                    > tonic::server::UnaryService<super::BatchFindRequest>
+                    for BatchFindSvc<T> {
                         type Response = super::BatchFindResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BatchFindRequest>,
@@ -1079,19 +1172,25 @@ pub mod search_service_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -1120,10 +1219,10 @@ pub mod erasure_service_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Erases many values at once. Earlier nodes respond with UNIMPLEMENTED: use `RecordService.Erase`
     /// with them.
     #[derive(Debug, Clone)]
@@ -1164,13 +1263,14 @@ pub mod erasure_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ErasureServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1210,19 +1310,27 @@ pub mod erasure_service_client {
         pub async fn batch_erase(
             &mut self,
             request: impl tonic::IntoRequest<super::BatchEraseRequest>,
-        ) -> std::result::Result<tonic::Response<super::BatchEraseResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::BatchEraseResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/candor.record.v1.ErasureService/BatchErase");
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.record.v1.ErasureService/BatchErase",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "candor.record.v1.ErasureService",
-                "BatchErase",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("candor.record.v1.ErasureService", "BatchErase"),
+                );
             self.inner.unary(req, path, codec).await
         }
     }
@@ -1234,7 +1342,7 @@ pub mod erasure_service_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ErasureServiceServer.
@@ -1245,7 +1353,10 @@ pub mod erasure_service_server {
         async fn batch_erase(
             &self,
             request: tonic::Request<super::BatchEraseRequest>,
-        ) -> std::result::Result<tonic::Response<super::BatchEraseResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::BatchEraseResponse>,
+            tonic::Status,
+        >;
     }
     /// Erases many values at once. Earlier nodes respond with UNIMPLEMENTED: use `RecordService.Erase`
     /// with them.
@@ -1270,7 +1381,10 @@ pub mod erasure_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1325,9 +1439,15 @@ pub mod erasure_service_server {
                 "/candor.record.v1.ErasureService/BatchErase" => {
                     #[allow(non_camel_case_types)]
                     struct BatchEraseSvc<T: ErasureService>(pub Arc<T>);
-                    impl<T: ErasureService> tonic::server::UnaryService<super::BatchEraseRequest> for BatchEraseSvc<T> {
+                    impl<
+                        T: ErasureService,
+                    > tonic::server::UnaryService<super::BatchEraseRequest>
+                    for BatchEraseSvc<T> {
                         type Response = super::BatchEraseResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BatchEraseRequest>,
@@ -1361,19 +1481,25 @@ pub mod erasure_service_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -1402,10 +1528,10 @@ pub mod read_service_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Finds and reads many records. Nodes up to version 0.3.0 respond with UNIMPLEMENTED: use
     /// `RecordService.Find` and `RecordService.ReadContent` with them, which require the same rights.
     #[derive(Debug, Clone)]
@@ -1446,13 +1572,14 @@ pub mod read_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ReadServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1492,12 +1619,19 @@ pub mod read_service_client {
         pub async fn search(
             &mut self,
             request: impl tonic::IntoRequest<super::SearchRequest>,
-        ) -> std::result::Result<tonic::Response<super::FindResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<tonic::Response<super::SearchResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/candor.record.v1.ReadService/Search");
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.record.v1.ReadService/Search",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("candor.record.v1.ReadService", "Search"));
@@ -1508,13 +1642,22 @@ pub mod read_service_client {
         pub async fn batch_read(
             &mut self,
             request: impl tonic::IntoRequest<super::BatchReadRequest>,
-        ) -> std::result::Result<tonic::Response<super::BatchReadResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::BatchReadResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/candor.record.v1.ReadService/BatchRead");
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.record.v1.ReadService/BatchRead",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("candor.record.v1.ReadService", "BatchRead"));
@@ -1529,7 +1672,7 @@ pub mod read_service_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ReadServiceServer.
@@ -1540,13 +1683,16 @@ pub mod read_service_server {
         async fn search(
             &self,
             request: tonic::Request<super::SearchRequest>,
-        ) -> std::result::Result<tonic::Response<super::FindResponse>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<super::SearchResponse>, tonic::Status>;
         /// Returns contents with their records' keys and their bases. Appends one entry before returning
         /// any of them; see "Reads of many contents" in ledger/FORMAT.md.
         async fn batch_read(
             &self,
             request: tonic::Request<super::BatchReadRequest>,
-        ) -> std::result::Result<tonic::Response<super::BatchReadResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::BatchReadResponse>,
+            tonic::Status,
+        >;
     }
     /// Finds and reads many records. Nodes up to version 0.3.0 respond with UNIMPLEMENTED: use
     /// `RecordService.Find` and `RecordService.ReadContent` with them, which require the same rights.
@@ -1571,7 +1717,10 @@ pub mod read_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1626,16 +1775,23 @@ pub mod read_service_server {
                 "/candor.record.v1.ReadService/Search" => {
                     #[allow(non_camel_case_types)]
                     struct SearchSvc<T: ReadService>(pub Arc<T>);
-                    impl<T: ReadService> tonic::server::UnaryService<super::SearchRequest> for SearchSvc<T> {
-                        type Response = super::FindResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                    impl<
+                        T: ReadService,
+                    > tonic::server::UnaryService<super::SearchRequest>
+                    for SearchSvc<T> {
+                        type Response = super::SearchResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SearchRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as ReadService>::search(&inner, request).await };
+                            let fut = async move {
+                                <T as ReadService>::search(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1664,9 +1820,15 @@ pub mod read_service_server {
                 "/candor.record.v1.ReadService/BatchRead" => {
                     #[allow(non_camel_case_types)]
                     struct BatchReadSvc<T: ReadService>(pub Arc<T>);
-                    impl<T: ReadService> tonic::server::UnaryService<super::BatchReadRequest> for BatchReadSvc<T> {
+                    impl<
+                        T: ReadService,
+                    > tonic::server::UnaryService<super::BatchReadRequest>
+                    for BatchReadSvc<T> {
                         type Response = super::BatchReadResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BatchReadRequest>,
@@ -1700,19 +1862,25 @@ pub mod read_service_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -1741,10 +1909,10 @@ pub mod tenant_service_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Describes the caller's tenant.
     #[derive(Debug, Clone)]
     pub struct TenantServiceClient<T> {
@@ -1784,13 +1952,14 @@ pub mod tenant_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             TenantServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1830,19 +1999,27 @@ pub mod tenant_service_client {
         pub async fn get_register(
             &mut self,
             request: impl tonic::IntoRequest<super::GetRegisterRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetRegisterResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::GetRegisterResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/candor.record.v1.TenantService/GetRegister");
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.record.v1.TenantService/GetRegister",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "candor.record.v1.TenantService",
-                "GetRegister",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("candor.record.v1.TenantService", "GetRegister"),
+                );
             self.inner.unary(req, path, codec).await
         }
     }
@@ -1854,7 +2031,7 @@ pub mod tenant_service_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with TenantServiceServer.
@@ -1865,7 +2042,10 @@ pub mod tenant_service_server {
         async fn get_register(
             &self,
             request: tonic::Request<super::GetRegisterRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetRegisterResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::GetRegisterResponse>,
+            tonic::Status,
+        >;
     }
     /// Describes the caller's tenant.
     #[derive(Debug)]
@@ -1889,7 +2069,10 @@ pub mod tenant_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1944,11 +2127,15 @@ pub mod tenant_service_server {
                 "/candor.record.v1.TenantService/GetRegister" => {
                     #[allow(non_camel_case_types)]
                     struct GetRegisterSvc<T: TenantService>(pub Arc<T>);
-                    impl<T: TenantService> tonic::server::UnaryService<super::GetRegisterRequest>
-                        for GetRegisterSvc<T>
-                    {
+                    impl<
+                        T: TenantService,
+                    > tonic::server::UnaryService<super::GetRegisterRequest>
+                    for GetRegisterSvc<T> {
                         type Response = super::GetRegisterResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::GetRegisterRequest>,
@@ -1982,19 +2169,25 @@ pub mod tenant_service_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }

@@ -12,7 +12,7 @@ use candor_ledger::rules::{Operation, ReadContent, StateView as _};
 use candor_proto::audit_v1::Acknowledgement;
 use candor_proto::record_v1::read_service_server::ReadService;
 use candor_proto::record_v1::{
-    BatchReadRequest, BatchReadResponse, FindResponse, ReadItem, ReadValue, SearchRequest,
+    BatchReadRequest, BatchReadResponse, ReadItem, ReadValue, SearchRequest, SearchResponse,
 };
 
 use super::cache::ProofOptions;
@@ -304,6 +304,6 @@ impl Plan {
 
 methods! {
     impl ReadService in "candor.record.v1", forwarded by forwarded_read;
-    search(SearchRequest) -> FindResponse;
+    search(SearchRequest) -> SearchResponse;
     batch_read(BatchReadRequest) -> BatchReadResponse;
 }

@@ -16,7 +16,7 @@ use candor_proto::record_v1::record_service_server::RecordService;
 use candor_proto::record_v1::{
     AddResult, BatchAddRequest, BatchAddResponse, Content, EraseRequest, EraseResponse,
     FindRequest, FindResponse, FindResult, ReadContentRequest, ReadContentResponse, RecordItem,
-    SearchRequest,
+    SearchRequest, SearchResponse,
 };
 
 use super::cache::{ProofOptions, check_batch_size, is_proved, item_error, require_local_leader};
@@ -161,28 +161,31 @@ impl<E: Env> Api<E> {
         call: &Call,
         request: FindRequest,
     ) -> Result<FindResponse, ApiError> {
-        self.search(
-            call,
-            SearchRequest {
-                find: Some(request),
-                from: None,
-                to: None,
-            },
-        )
-        .await
+        self.find_page(call, &request, SearchQuery::parse(&request)?)
+            .await
     }
 
     pub(super) async fn search(
         &self,
         call: &Call,
         SearchRequest { find, from, to }: SearchRequest,
-    ) -> Result<FindResponse, ApiError> {
+    ) -> Result<SearchResponse, ApiError> {
         let request = find.unwrap_or_default();
         let mut search = SearchQuery::parse(&request)?;
         if from.is_some() || to.is_some() {
             search.period = Some(Micros(from.unwrap_or(0))..=to.map_or(Micros::MAX, Micros));
         }
 
+        let page = self.find_page(call, &request, search).await?;
+        Ok(SearchResponse { page: Some(page) })
+    }
+
+    async fn find_page(
+        &self,
+        call: &Call,
+        request: &FindRequest,
+        search: SearchQuery,
+    ) -> Result<FindResponse, ApiError> {
         let known = TreeSize(request.known_size);
         let (base, after) = match request.page_token.as_str() {
             "" => (self.fresh_search_base(call, &search, known).await?, None),
