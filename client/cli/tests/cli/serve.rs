@@ -238,6 +238,15 @@ async fn the_server_checks_the_host_and_makes_a_backup_that_restores() {
     let output = add("mounted", "ledger");
     assert!(!output.contains("backup"), "{output}");
 
+    let verify = "backup verify backup --trust ledger/policy";
+    succeed(folder, verify);
+    for set in fs::read_dir(folder.join("backup/keys")).unwrap() {
+        fs::write(set.unwrap().path(), "damaged").unwrap();
+    }
+    assert!(fail(folder, verify).contains("is damaged"));
+    fs::remove_dir_all(folder.join("backup/keys")).unwrap();
+    assert!(fail(folder, verify).contains("has lost"));
+
     // The steps of docs/guides/serve.md.
     fs::remove_dir_all(directory.join("data")).unwrap();
     let config = directory.join("node.toml");

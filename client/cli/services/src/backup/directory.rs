@@ -20,6 +20,31 @@ pub struct DirectoryId {
     inode: String,
 }
 
+/// What a branch knows of the directory that writes to it.
+#[derive(Deserialize, Serialize)]
+pub(super) struct Writer {
+    #[serde(flatten)]
+    pub(super) id: DirectoryId,
+    /// Whether the directory has stored its keys in the branch.
+    #[serde(default)]
+    pub(super) has_keys: bool,
+}
+
+impl Writer {
+    pub(super) async fn of(branch: &Location) -> anyhow::Result<Option<Self>> {
+        let text = branch.storage.read(FILE).await?.unwrap_or_default();
+        Ok(serde_json::from_slice(&text).ok())
+    }
+
+    pub(super) async fn save(&self, branch: &Location) -> anyhow::Result<()> {
+        branch
+            .storage
+            .write(FILE, serde_json::to_vec(self)?.into())
+            .await?;
+        Ok(())
+    }
+}
+
 impl DirectoryId {
     /// Identifies a directory of this machine.
     pub fn of(path: &Path) -> io::Result<Self> {
@@ -31,8 +56,7 @@ impl DirectoryId {
 
     /// Returns the directory that last added a generation to a branch, if one did.
     pub async fn of_branch(branch: &Location) -> anyhow::Result<Option<Self>> {
-        let bytes = branch.storage.read(FILE).await?.unwrap_or_default();
-        Ok(serde_json::from_slice(&bytes).ok())
+        Ok(Writer::of(branch).await?.map(|writer| writer.id))
     }
 
     /// Returns whether the directory is on this machine, with a ledger in it.

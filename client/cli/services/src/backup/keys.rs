@@ -22,7 +22,7 @@ use tokio::sync::Mutex;
 use zeroize::Zeroizing;
 
 use super::damage::catch_damage;
-use super::directory::{self, DirectoryId};
+use super::directory::{DirectoryId, Writer};
 use super::location::{Location, digest};
 
 const FOLDER: &str = "keys";
@@ -129,14 +129,23 @@ pub async fn are_stored(branch: &Location) -> anyhow::Result<bool> {
     Ok(!list(branch).await?.is_empty())
 }
 
-/// Fails if a branch's newest set of keys is damaged.
+/// Fails if a branch's newest set of keys is damaged, or if it has lost them all.
 pub async fn require_intact(branch: &Location) -> anyhow::Result<()> {
-    if let Some((_, name)) = list(branch).await?.pop() {
-        ensure!(
+    const ADVICE: &str =
+        "a restore needs these keys: restart `candor serve`, which stores them again";
+
+    let had_keys = Writer::of(branch)
+        .await?
+        .is_some_and(|writer| writer.has_keys);
+    match list(branch).await?.pop() {
+        Some((_, name)) => ensure!(
             !is_damaged(branch, &name).await?,
-            "the backup's `{name}` is damaged, and a restore needs these keys: restart `candor serve`, \
-             which stores them again"
-        );
+            "the backup's `{name}` is damaged, and {ADVICE}"
+        ),
+        None => ensure!(
+            !had_keys,
+            "the backup has lost its folder `{FOLDER}`, and {ADVICE}"
+        ),
     }
     Ok(())
 }
@@ -169,11 +178,13 @@ impl Owner {
     /// Names the directory in its branch, and stores the keys anew. That repairs any damage, and renews
     /// a bucket's lock.
     pub(super) async fn renew(&self, branch: &Location) -> anyhow::Result<Option<u64>> {
-        branch
-            .storage
-            .write(directory::FILE, serde_json::to_vec(&self.id)?.into())
-            .await?;
-        self.store(branch, true).await
+        let number = self.store(branch, true).await?;
+        let writer = Writer {
+            id: self.id.clone(),
+            has_keys: number.is_some(),
+        };
+        writer.save(branch).await?;
+        Ok(number)
     }
 
     /// Stores the keys if they have changed. Returns the number of a set that is new to this process.
