@@ -11,6 +11,7 @@ use candor_storage::file::{self, AtomicWrite};
 use clap::Subcommand;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair};
 
+use crate::common::output::Output;
 use crate::common::secrets::write_secret;
 use crate::common::session::read_text;
 
@@ -86,7 +87,7 @@ struct NodeHosts {
 }
 
 /// Runs `candor ops certs`.
-pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode> {
     match command {
         Command::Init { folder, nodes } => {
             let authority = create_ca(folder, CA_CERTIFICATE, CA_NAME)?;
@@ -122,7 +123,18 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
             )?;
         }
     }
-    Ok(ExitCode::SUCCESS)
+
+    if output == Output::Table {
+        return Ok(ExitCode::SUCCESS);
+    }
+    let (Command::Init { folder, .. }
+    | Command::Issue { folder, .. }
+    | Command::ClientCa { folder }
+    | Command::Client { folder, .. }) = command;
+    output.print(
+        serde_json::json!({ "folder": folder.to_string_lossy() }),
+        String::new,
+    )
 }
 
 fn parse_node(text: &str) -> Result<NodeHosts, String> {

@@ -81,7 +81,7 @@ pub(crate) fn run(
         Command::Health(args) => node::health::run(&args, output),
         Command::Tenant(args) => tenant::run(args, output),
         Command::Keys(command) => keys::run(command, output),
-        Command::Certs(command) => certs::run(&command),
+        Command::Certs(command) => certs::run(&command, output),
         #[cfg(feature = "server")]
         Command::Config(command) => config::run(&command, output),
         Command::Completions(args) => completions(&args, root()),

@@ -301,6 +301,22 @@ impl Arguments {
 }
 
 impl Command {
+    /// Whether its result cannot be written as CSV or Parquet.
+    pub(crate) fn lacks_rows(&self) -> bool {
+        matches!(
+            self,
+            Self::Check
+                | Self::Report { .. }
+                | Self::Settings(_)
+                | Self::Retention(RetentionCommand::Presets | RetentionCommand::Run(_))
+                | Self::Alerts(
+                    FindingsCommand::Resolve { .. }
+                        | FindingsCommand::Secret
+                        | FindingsCommand::Test
+                )
+        )
+    }
+
     /// Returns the roles of which the command may need one.
     pub(crate) fn roles(&self) -> &'static [Role] {
         match self {
@@ -378,6 +394,32 @@ mod tests {
         let help = |arguments| parse(arguments).err().unwrap();
         assert!(help("--help").contains("  query") && !help("--help").contains("  ask"));
         assert!(help("query -h").contains("--param") && !help("query --help").contains("--with"));
+    }
+
+    /// Each line has a command of 0.3.0, and its flags. A flag that takes a value ends in `=`.
+    #[test]
+    fn every_released_command_keeps_its_flags() {
+        let mut root = Arguments::definition();
+        root.build();
+
+        for line in include_str!("released.txt").lines() {
+            let (names, flags) = line.split_once('|').unwrap();
+            let command = names.split_whitespace().fold(&root, |group, name| {
+                group.find_subcommand(name).expect(line)
+            });
+            for flag in flags.split_whitespace() {
+                let name = flag.trim_end_matches('=');
+                let argument = command.get_arguments().find(|argument| {
+                    argument.get_long() == Some(name)
+                        || argument
+                            .get_all_aliases()
+                            .unwrap_or_default()
+                            .contains(&name)
+                });
+                let takes_value = argument.map(|argument| argument.get_action().takes_values());
+                assert_eq!(takes_value, Some(flag.ends_with('=')), "{names}{flag}");
+            }
+        }
     }
 
     #[test]

@@ -151,6 +151,10 @@ fn is_broken_pipe(error: &anyhow::Error) -> bool {
 
 async fn run(arguments: Arguments) -> anyhow::Result<()> {
     let format = arguments.output;
+    if matches!(format, Format::Csv | Format::Parquet) && arguments.command.lacks_rows() {
+        bail!("this command prints no rows, so `--output` must be `table` or `json`");
+    }
+
     match &arguments.command {
         Command::Query { name: None, .. } => {
             saved::print_list(format);

@@ -227,6 +227,15 @@ class JsonApi(unittest.TestCase):
         occurred = [record["fields"]["occurred"][:10] for record in found]
         self.assertEqual(occurred, [day[:10] for day in days[9:1:-1]])
 
+    def test_an_id_finds_model_calls_page_by_page(self):
+        response = new_id()
+        for _ in range(2):
+            self.add(decision(new_id(), response_id=response) | {"kind": "inference"})
+        first = self.call("records", id=response, limit=1)
+        second = self.call("records", id=response, limit=1, cursor=first["next_cursor"])
+        self.assertNotEqual(first["records"][0]["subject"], second["records"][0]["subject"])
+        self.assertNotIn("next_cursor", second)
+
     def test_no_path_of_the_api_is_forwarded(self):
         for path in [
             "/v1/candor/v1/records",

@@ -238,6 +238,22 @@ class Tasks(Traffic):
         erase("--person", ann)
         self.assertEqual(self.readable(), set())
 
+    def test_a_hold_from_before_a_session_warns_and_does_not_hide_its_chat(self):
+        self.start()
+        ann = new_id()
+        session = new_id()
+        held = attempt(PROGRAM, "hold", "set", f"decision:{session}", "--approver=legal")
+        self.assertIn("its chat is NOT affected", held.stderr)
+        self.ask(ann, [user(new_id())], {"x-session-id": session}, user=ann)
+        self.wait_until_recorded()
+
+        self.assertIn(self.calls[0].case, run("record", "find", "--decision", session))
+        self.assertEqual(erase(session)["status"], "incomplete")
+        run("hold", "lift", session, "--approver=legal")
+        self.assertNotIn(session, run("hold", "list"))
+        erase(session)
+        self.assertEqual(self.readable(), set())
+
     def test_an_officer_holds_reviews_and_erases_the_copies_of_a_conversation(self):
         self.start()
         ann = new_id()

@@ -79,9 +79,15 @@ impl RecordFilter {
     pub(super) async fn resolve(&self, client: &Client) -> Result<ResolvedFilter, Error> {
         let mut alternatives = Vec::new();
         let mut rest = self.search.clone();
+        if let Some(id) = &rest.decision
+            && let Some(case) = Box::pin(client.case_behind(id)).await?
+        {
+            rest.decision = Some(case);
+        }
+
         let mut observed_model = self.observed_model.clone();
         if observed_model.is_none() {
-            for search in client.searches(&self.search).await? {
+            for search in client.searches(&rest).await? {
                 alternatives.push(Alternative {
                     search,
                     observed_model: None,

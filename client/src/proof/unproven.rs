@@ -52,7 +52,8 @@ pub enum Unproven {
     /// The log signed the note, but too few of the members in the trust policy cosigned it.
     #[error(
         "the checkpoint does not meet the trust policy: {0}; if the membership changed, get \
-             the current policy from someone you trust (`candor cluster policy`)"
+             the current policy from someone you trust (`candor cluster policy`). After a restore, \
+             replace your copy with the restored ledger's file `policy`"
     )]
     Quorum(String),
     /// The cluster's keys, members or genesis entry do not follow from the trust policy.

@@ -128,27 +128,30 @@ impl Client {
         let Subject::Decision(id) = &hold.subject else {
             return Ok(None);
         };
-        let Some(case) = self.case_of(&names::display(id)).await? else {
+        let Some(case) = self.case_behind(&names::display(id)).await? else {
             return Ok(None);
         };
 
-        let trail = self.trail_or_empty(&hold.subject).await?;
-        let own: Vec<_> = trail
-            .entries
-            .iter()
-            .filter_map(|event| Record::of(&event.entry))
-            .collect();
-        if own.iter().any(|record| !record.is_a(RecordKind::Hold)) {
-            return Ok(None);
-        }
-
         // A hold that was set under this ID before the session began must be lifted there.
-        let is_lift = |fields| field::HOLD_ACTION.read(fields) == Some(HoldAction::Lift);
-        let is_held = own.last().is_some_and(|last| !is_lift(&last.body.record));
-        if is_held && is_lift(&hold.record) {
+        let is_lift = field::HOLD_ACTION.read(&hold.record) == Some(HoldAction::Lift);
+        if is_lift && self.trail_or_empty(&hold.subject).await?.hold().is_some() {
             return Ok(None);
         }
         Ok(Some(case))
+    }
+
+    /// Returns the case that the ID of a session or a trace leads to, unless a case has that ID itself.
+    #[doc(hidden)]
+    pub async fn case_behind(&self, id: &str) -> Result<Option<String>, Error> {
+        let own = self.find_records(&by_decision(id.to_owned())).await?;
+        let mut records = own
+            .entries
+            .iter()
+            .filter_map(|item| Record::of(&item.entry));
+        if own.next.is_some() || records.any(|record| !record.is_a(RecordKind::Hold)) {
+            return Ok(None);
+        }
+        self.case_of(id).await
     }
 
     /// Returns the other case that a text stands for, if it is a turn's ID.
@@ -178,7 +181,7 @@ impl Client {
     pub async fn case_trail(&self, subject: &Subject) -> Result<AuditTrail, Error> {
         let trail = self.auditlog(&subject.to_string()).await;
         let is_unknown = match &trail {
-            Ok(trail) => trail.entries.is_empty(),
+            Ok(trail) => has_only_holds(trail),
             Err(error) => error.error_code() == Some(ErrorCode::UnknownFingerprint),
         };
         if is_unknown
@@ -189,6 +192,14 @@ impl Client {
         }
         trail
     }
+}
+
+/// Whether a lifecycle is no case. Anyone can set a hold under an ID, such as that of a session.
+pub(super) fn has_only_holds(trail: &AuditTrail) -> bool {
+    trail
+        .entries
+        .iter()
+        .all(|event| Record::of(&event.entry).is_some_and(|record| record.is_a(RecordKind::Hold)))
 }
 
 fn turn_of(subject: &Subject) -> Option<TurnId> {

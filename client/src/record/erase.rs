@@ -19,6 +19,7 @@ use self::outcome::{Erasure, ErasurePreview};
 use self::survey::{Start, Survey, records_of};
 use crate::client::Client;
 use crate::error::Error;
+use crate::record::case_id::has_only_holds;
 use crate::record::conceal::normalize_subject;
 use crate::record::erasure_request::{ErasureRequest, decision_target, keyed_decision_targets};
 use crate::record::person::{Coverage, Gap, is_keyed};
@@ -120,6 +121,13 @@ impl Client {
         target.check_privacy(reason, approver)?;
 
         let conversation = Box::pin(self.conversation_behind(target)).await?;
+        let mut unchecked_roles = Vec::new();
+        if let ErasureTarget::Subject(typed, roles) = target {
+            let case = conversation
+                .as_ref()
+                .map_or(typed, |conversation| &conversation.case);
+            unchecked_roles = Box::pin(roles::check(self, &spellings(case), roles)).await?;
+        }
         let requests = self
             .prepare_erasure(target, conversation.as_ref(), reason, approver)
             .await?;
@@ -138,6 +146,8 @@ impl Client {
                 erasure = Box::pin(work).await;
             }
         }
+
+        erasure.unchecked_roles = unchecked_roles;
 
         let is_untouched = requests.is_empty() && erasure.erased.is_empty();
         match erasure.interruption {
@@ -279,12 +289,8 @@ impl Client {
         let ErasureTarget::Subject(subject @ Subject::Decision(id), _) = target else {
             return Ok(None);
         };
-        if !self
-            .trail_or_empty(&normalize_subject(subject))
-            .await?
-            .entries
-            .is_empty()
-        {
+        let own = self.trail_or_empty(&normalize_subject(subject)).await?;
+        if !has_only_holds(&own) || own.hold().is_some() {
             return Ok(None);
         }
         let Some(case) = self.case_of(id).await?.map(Subject::Decision) else {
@@ -317,7 +323,6 @@ impl Client {
             }
             ErasureTarget::Subject(typed, roles) => {
                 let case = conversation.map_or(typed, |conversation| &conversation.case);
-                Box::pin(roles::check(self, &spellings(case), roles)).await?;
 
                 // A request for the case would also reach the waiting turns of its other branches.
                 let is_partial = conversation.is_some_and(|conversation| {

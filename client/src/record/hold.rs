@@ -21,6 +21,9 @@ use crate::response::recorded::{Recorded, occurred};
 
 mod candidates;
 
+const SESSION_ADVICE: &str = "If this is the ID of a gateway's session, its chat is NOT affected: \
+    repeat this with the ID of each case that `candor record find ID` lists";
+
 /// A legal hold that was set or lifted.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -128,7 +131,7 @@ impl Client {
         if let Err(error) = self.examine_hold(&mut change).await {
             change.warnings.push(format!(
                 "the change of the hold is recorded, but its case could not be checked for records \
-                 and waiting erasures: {error}"
+                 and waiting erasures: {error}. {SESSION_ADVICE}"
             ));
         }
         change
@@ -179,7 +182,7 @@ impl Client {
             if !entries.iter().any(is_other_record) {
                 change.warnings.push(format!(
                     "`{name}` has no records, so check the ID. The hold is recorded, and protects \
-                     any that arrive later"
+                     any that arrive later under that case ID. {SESSION_ADVICE}"
                 ));
             }
             return Ok(());

@@ -82,6 +82,9 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         erasure.status() == ErasureStatus::Complete,
         erasure.summary()
     );
+    if output == Output::Table && !erasure.erased.is_empty() {
+        eprintln!("The erasure is complete. {}", erasure.summary());
+    }
     Ok(ExitCode::SUCCESS)
 }
 

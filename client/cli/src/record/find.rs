@@ -248,6 +248,9 @@ impl Arguments {
                 "note: --from and --to are read as UTC; pass `--timezone local` for your zone"
             );
         }
+        if matches!(period, (Some(from), Some(to)) if from > to) {
+            eprintln!("warning: --from is after --to, so nothing can match");
+        }
         (filter.from, filter.to) = period;
 
         if !filter.has_name() {

@@ -57,15 +57,21 @@ pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode>
         let subject = super::parse_subject(&args.case)?;
         let reason = args.reason.as_deref();
 
-        let change = if matches!(command, Command::Set(_)) {
+        let (label, change) = if matches!(command, Command::Set(_)) {
             if !args.case.starts_with("decision:") {
                 require_records(&client, &subject).await?;
             }
-            client.set_hold(&subject, &args.approver, reason).await?
+            (
+                "on hold",
+                client.set_hold(&subject, &args.approver, reason).await?,
+            )
         } else {
-            client.lift_hold(&subject, &args.approver, reason).await?
+            (
+                "lifted",
+                client.lift_hold(&subject, &args.approver, reason).await?,
+            )
         };
-        print_change(&change, output)
+        print_change(label, &change, output)
     })
 }
 
@@ -122,7 +128,11 @@ async fn list(client: &Client, output: Output) -> anyhow::Result<ExitCode> {
     })
 }
 
-pub(super) fn print_change(change: &HoldChange, output: Output) -> anyhow::Result<ExitCode> {
+pub(super) fn print_change(
+    label: &str,
+    change: &HoldChange,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
     for warning in &change.warnings {
         eprintln!("warning: {warning}");
     }
@@ -144,7 +154,10 @@ pub(super) fn print_change(change: &HoldChange, output: Output) -> anyhow::Resul
 
     output.print(fields, || {
         let mut text = Lines::default();
-        text.push(format_args!("recorded   {}", change.recorded.entry.subject));
+        text.push(format_args!(
+            "{label:<10} {}",
+            change.recorded.entry.subject
+        ));
         text.push(recorded_text(&change.recorded));
         for erasure in &change.waiting {
             text.push(format_args!("waiting    {erasure}"));

@@ -170,7 +170,7 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
         Ok((recorded, hold))
     })?;
     if let Some(change) = hold {
-        return hold::print_change(&change, output);
+        return hold::print_change("recorded", &change, output);
     }
 
     if args.schema.is_none() && !candor_records::is_known_kind(&args.kind) {

@@ -83,7 +83,7 @@ pub(crate) async fn run(
             "answer": report.verdict.answer,
             "warnings": report.warnings,
         });
-        println!("{fields}");
+        format.print(&fields, "");
     }
     Ok(())
 }

@@ -61,7 +61,7 @@ pub(crate) async fn run(
         SettingsCommand::Show => {
             if matches!(format, Format::Json) {
                 let sections: BTreeMap<_, _> = sections(&settings).collect();
-                println!("{}", json!(sections));
+                format.print(&json!(sections), "");
             } else {
                 print!("{}", to_toml(&settings)?);
             }

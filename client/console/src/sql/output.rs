@@ -33,7 +33,12 @@ impl Format {
     /// Prints one result of a command that has no rows.
     pub(crate) fn print(self, fields: &serde_json::Value, text: &str) {
         match self {
-            Self::Json => println!("{fields}"),
+            Self::Json => {
+                let mut object =
+                    serde_json::Map::from_iter([("schema_version".to_owned(), 1.into())]);
+                object.extend(fields.as_object().cloned().unwrap_or_default());
+                println!("{}", serde_json::Value::Object(object));
+            }
             _ => println!("{text}"),
         }
     }

@@ -23,6 +23,9 @@ const READ_TIME_FIELD: &str = "date";
 /// The field in which Fluent Bit puts a line that it did not parse.
 const RAW_LINE_FIELD: &str = "log";
 
+const IDENTICAL_LINES: &str = "identical lines are recorded once: if they are separate events, give \
+    each an ID or a more precise time";
+
 /// Converts the lines of a request, and adds what their sender should know to `warnings`.
 pub(crate) fn parse(
     body: &[u8],
@@ -31,10 +34,18 @@ pub(crate) fn parse(
 ) -> Result<ParsedBatch, String> {
     let text = candor_ledger::text::read(body).map_err(|error| error.to_string())?;
     let lines = parse_objects(&text)?.into_iter().zip(exact_lines(&text)?);
+    let records: Vec<_> = lines
+        .map(|(line, given)| convert_line(line, given, policy, warnings))
+        .collect();
+
+    // The fields include the digest of the whole line.
+    let distinct: BTreeSet<_> = records.iter().map(|record| &record.record).collect();
+    if distinct.len() < records.len() {
+        warnings.insert(IDENTICAL_LINES.to_owned());
+    }
+
     Ok(ParsedBatch {
-        records: lines
-            .map(|(line, given)| convert_line(line, given, policy, warnings))
-            .collect(),
+        records,
         rejected: Vec::new(),
     })
 }
@@ -206,6 +217,16 @@ mod tests {
             ("decision:loan-17", "decision")
         );
         assert!(first[0].record.contains("2026-03-31T14:05:00.000000Z"));
+    }
+
+    #[test]
+    fn the_sender_of_identical_lines_is_warned() {
+        for (second, is_warned) in [("GET /", true), ("GET /other", false)] {
+            let body = json!([{ "log": "GET /" }, { "log": second }]).to_string();
+            let mut warnings = BTreeSet::new();
+            parse(body.as_bytes(), &PrivacyPolicy::default(), &mut warnings).unwrap();
+            assert_eq!(warnings.contains(IDENTICAL_LINES), is_warned);
+        }
     }
 
     #[test]

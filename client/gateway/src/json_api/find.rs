@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use axum::http::Method;
+use candor_client::find::{IdQuery, RecordFilter};
 use candor_client::{Client, Error, Recorded, Search};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::ids::Seq;
@@ -23,6 +24,8 @@ const MAX_LIMIT: u32 = 500;
 
 /// The time after which a search that finds little returns what it has, with a cursor.
 const SEARCH_TIME: Duration = Duration::from_secs(2);
+/// The records that one request examines for an ID that nodes up to 0.3.0 do not index.
+const SCANNED_MAX: usize = 10_000;
 
 pub(super) fn operation() -> ApiOperation {
     let declaration = Declaration {
@@ -31,7 +34,7 @@ pub(super) fn operation() -> ApiOperation {
         path: "/records",
         summary: "Find records",
         description: "Lists the records that match all parameters, newest first. Without \
-            `decision`, `trace`, `person`, `model`, `actor` or `kind`, it lists decisions. Needs \
+            `id`, `decision`, `trace`, `person`, `model`, `actor` or `kind`, it lists decisions. Needs \
             the right `read`, `audit` or `entries`.",
         example: "",
         takes_key: false,
@@ -44,6 +47,8 @@ pub(super) fn operation() -> ApiOperation {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Query {
+    /// Any recorded ID, such as that of a case, session, request, response or tool call.
+    id: Option<RawName>,
     /// The decision's ID.
     decision: Option<RawName>,
     /// The trace ID.
@@ -116,6 +121,16 @@ async fn search(client: &Client, query: &Query) -> Result<(Vec<Recorded>, Option
     }
 
     let start = query.cursor.as_ref().map(|Cursor(seq)| *seq);
+    if let Some(RawName(id)) = &query.id {
+        let mut filter = RecordFilter::default();
+        filter.id = Some(IdQuery::any(client, id));
+        filter.search = search;
+        filter.from = query.from.as_ref().map(|Time(from)| *from);
+        filter.to = query.to.as_ref().map(|Time(to)| *to);
+        filter.before = start;
+        return Box::pin(search_by_id(client, &filter, query)).await;
+    }
+
     let is_before_cursor = |seq: &Seq| start.is_none_or(|start| *seq < start);
     let deadline = Instant::now() + SEARCH_TIME;
 
@@ -145,6 +160,23 @@ async fn search(client: &Client, query: &Query) -> Result<(Vec<Recorded>, Option
     }
 }
 
+async fn search_by_id(
+    client: &Client,
+    filter: &RecordFilter,
+    query: &Query,
+) -> Result<(Vec<Recorded>, Option<Seq>), Error> {
+    let limit = query.limit.try_into().unwrap_or(usize::MAX);
+    let mut list = client.list_records(filter, limit, SCANNED_MAX).await?;
+
+    let next = if list.has_more {
+        list.entries.last().map(Recorded::seq)
+    } else {
+        list.unsearched_before
+    };
+    list.entries.retain(|item| query.admits(item));
+    Ok((list.entries, next))
+}
+
 impl Query {
     /// Returns the criteria that the nodes apply.
     fn search(&self) -> Search {
@@ -167,7 +199,7 @@ impl Query {
         if self.model.is_some() {
             search.model_version = raw_name(&self.model_version);
         }
-        if search == Search::default() {
+        if search == Search::default() && self.id.is_none() {
             search.kind = Some("decision".to_owned());
         }
         search

@@ -27,6 +27,8 @@ pub struct Erasure {
     pub unattributed_contents: usize,
     /// Whether the ledger has any entry about the target.
     pub(super) is_found: bool,
+    /// The requested roles that no recorded content has, although a waiting one may.
+    pub(super) unchecked_roles: Vec<String>,
     /// The error that stopped it halfway.
     pub(super) interruption: Option<Error>,
 }
@@ -198,6 +200,14 @@ impl Erasure {
 
         if let Some(notice) = self.unattributed_notice() {
             summary = format!("{summary} It kept {notice}.");
+        }
+        if !self.unchecked_roles.is_empty() {
+            let roles = self.unchecked_roles.join("`, `");
+            summary = format!(
+                "{summary} No recorded content has the role `{}`, so check its spelling: records \
+                 that still wait keep the contents of all other roles.",
+                escaped(&roles)
+            );
         }
         summary
     }

@@ -17,19 +17,20 @@ use crate::request::record::KEY_ROLE;
 /// The kind of a dead letter's stand-in, which does not tell the roles of the dead letter.
 const STAND_IN_KIND: &str = "unfit";
 
-/// Checks the roles against the records under all spellings of one subject.
+/// Checks the roles against the records under all spellings of one subject. Returns those that only
+/// a record which is not in the ledger can have.
 pub(super) async fn check(
     client: &Client,
     subjects: &[Subject],
     roles: &[String],
-) -> Result<(), Error> {
+) -> Result<Vec<String>, Error> {
     if roles.is_empty() {
-        return Ok(());
+        return Ok(Vec::new());
     }
 
     let mut case = CaseRoles::read(client, subjects).await?;
     if case.unknown(roles).is_empty() {
-        return Ok(());
+        return Ok(Vec::new());
     }
 
     // The record with that role may not be sealed yet.
@@ -40,7 +41,7 @@ pub(super) async fn check(
     // Nobody knows the roles of records that are still in a journal.
     let may_be_waiting = case.newest.is_none() && matches!(subjects, [Subject::Decision(_), ..]);
     if unknown.is_empty() || may_be_waiting || case.has_stand_in {
-        return Ok(());
+        return Ok(unknown.into_iter().cloned().collect());
     }
 
     // A record that waited during an earlier erasure has arrived without the erased roles.
@@ -56,7 +57,7 @@ pub(super) async fn check(
 
     match unknown.first() {
         Some(role) => Err(case.refusal(role).into()),
-        None => Ok(()),
+        None => Ok(Vec::new()),
     }
 }
 

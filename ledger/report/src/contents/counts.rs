@@ -39,10 +39,10 @@ impl ContentCounts {
         (!parts.is_empty()).then(|| format!("Contents: {}", parts.join(", ")))
     }
 
-    /// Fails a successful verdict unless every content is proved or erased.
+    /// Fails a successful verdict unless there are contents, and each is proved or erased.
     pub fn require_in(self, report: &mut Report) {
         if report.outcome == Outcome::Proved
-            && let Some(finding) = self.require_all()
+            && let Some(finding) = self.require_all().or(self.refuse_none())
         {
             report.add_unmet(finding);
         }
@@ -50,6 +50,11 @@ impl ContentCounts {
 
     pub(crate) fn require_all(self) -> Option<Finding> {
         self.refuse_unproved().or(self.refuse_left_out())
+    }
+
+    fn refuse_none(self) -> Option<Finding> {
+        let problem = "it proves no words, because its records were stored without contents";
+        (self == Self::default()).then(|| unmet("contents-missing", problem.to_owned()))
     }
 
     pub(crate) fn refuse_unproved(self) -> Option<Finding> {
