@@ -98,10 +98,12 @@ fn describe(options: &RestoreOptions, restored: &Restored) -> String {
             "This is a drill. Delete the directory when you are done: no erasure reaches it.",
         );
     } else {
-        text.push("Repeat any erasure or legal hold from after that time, and never use the old directory again.");
+        text.push("Later records are lost, and so are the calls that still waited in the gateway's journal.");
+        text.push("Repeat any later erasure, legal hold, and revocation of a token or a role. Never use the old directory again.");
         text.push(format_args!(
             "Auditors need the new `{directory}/policy` for new evidence. First copy it to each \
-             application that has a configuration of its own, whose writes otherwise seem to fail."
+             application that has a configuration of its own, and restart that: its writes otherwise \
+             seem to fail."
         ));
         if restored.backup_problem.is_none() {
             text.push(format_args!(

@@ -21,6 +21,9 @@ mod bucket;
 pub mod file;
 #[cfg(feature = "index")]
 pub mod index;
+#[cfg(feature = "objects")]
+#[doc(hidden)]
+pub mod mount;
 #[cfg(feature = "s3")]
 mod remote;
 #[cfg(feature = "objects")]

@@ -13,6 +13,8 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{Error, GetResult, ObjectStore, ObjectStoreExt as _, PutMode, PutResult};
 
+use crate::mount;
+
 mod probe;
 mod versions;
 
@@ -29,6 +31,8 @@ pub struct Storage {
     kind: Kind,
     /// The location as the user gave it.
     name: String,
+    /// Where the disk of a directory was mounted when it was opened.
+    mount_point: Option<PathBuf>,
     /// Whether an upload was given a version.
     has_versions: AtomicBool,
     bytes_read: AtomicU64,
@@ -57,9 +61,15 @@ impl Storage {
             (store, Kind::Directory(name.into()))
         };
 
+        let mount_point = match &kind {
+            Kind::Directory(root) => Some(mount::point_of(root)?),
+            #[cfg(feature = "s3")]
+            Kind::Bucket(_) => None,
+        };
         Ok(Self {
             store,
             kind,
+            mount_point,
             name: name.to_owned(),
             has_versions: AtomicBool::new(false),
             bytes_read: AtomicU64::new(0),
@@ -120,14 +130,58 @@ impl Storage {
         }
     }
 
+    /// Lists the names of the folders at the top. It is empty if the store has no such call.
+    #[doc(hidden)]
+    #[cfg_attr(
+        not(feature = "s3"),
+        expect(clippy::unused_async, reason = "only a bucket is asked")
+    )]
+    pub async fn folders(&self) -> anyhow::Result<Vec<String>> {
+        match &self.kind {
+            Kind::Directory(root) => {
+                let entries = std::fs::read_dir(root)?.collect::<Result<Vec<_>, _>>()?;
+                let folders = entries.iter().filter(|entry| entry.path().is_dir());
+                Ok(folders
+                    .filter_map(|entry| entry.file_name().into_string().ok())
+                    .collect())
+            }
+            #[cfg(feature = "s3")]
+            Kind::Bucket(_) => match self.store.list_with_delimiter(None).await {
+                Ok(found) => Ok(found
+                    .common_prefixes
+                    .into_iter()
+                    .map(String::from)
+                    .collect()),
+                Err(error) if is_unsupported(&error) => Ok(Vec::new()),
+                Err(error) => Err(self.failure("list", "", error)),
+            },
+        }
+    }
+
+    /// Fails if a directory or its disk has gone. A write would create it again, on another disk.
+    #[doc(hidden)]
+    pub fn require_present(&self) -> anyhow::Result<()> {
+        let Some(point) = &self.mount_point else {
+            return Ok(());
+        };
+        let name = &self.name;
+        mount::require(point).with_context(|| format!("cannot open `{name}`"))?;
+        if !std::path::Path::new(name).is_dir() {
+            bail!("cannot open `{name}`: there is no such directory");
+        }
+        Ok(())
+    }
+
     /// Writes a file durably.
     pub async fn write(&self, file: &str, bytes: Bytes) -> anyhow::Result<()> {
+        self.require_present()?;
         let written = self.put(file, bytes, PutMode::Overwrite).await;
         written.map_err(|error| self.failure("write", file, error))
     }
 
     /// Writes a file durably unless it exists. Returns whether it was written.
     pub async fn create(&self, file: &str, bytes: Bytes) -> anyhow::Result<bool> {
+        self.require_present()?;
         match self.put(file, bytes, PutMode::Create).await {
             Ok(()) => Ok(true),
             Err(Error::AlreadyExists { .. }) => Ok(false),

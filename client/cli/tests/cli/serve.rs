@@ -186,6 +186,43 @@ async fn a_ledger_survives_interrupted_first_starts_a_move_and_the_loss_of_its_p
 }
 
 #[tokio::test]
+async fn a_missing_disk_or_file_neither_moves_the_backup_nor_restores_an_old_branch() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let rename = |from: &str, to: &str| fs::rename(folder.join(from), folder.join(to)).unwrap();
+    let (mut server, _) = serve(folder, &["--backup", "backup"]).await;
+    wait_until(|| folder.join("backup/manifest").exists()).await;
+    server.signal(Signal::TERM);
+    assert!(server.0.wait().unwrap().success());
+
+    let storage =
+        candor_storage::Storage::open(folder.join("backup").to_str().unwrap(), false).unwrap();
+    rename("backup", "away");
+    assert!(storage.probe().await.is_err());
+    assert!(!folder.join("backup").exists());
+    rename("away", "backup");
+
+    rename("ledger", "lost");
+    succeed(folder, "restore backup ledger --key lost/recovery.key");
+    succeed(folder, "record add later --field model=m");
+    let listed = fs::read_dir(folder.join("backup/branches"))
+        .unwrap()
+        .next()
+        .unwrap();
+    let name = listed.unwrap().file_name().into_string().unwrap();
+    let drill = "restore backup practice --key lost/recovery.key --drill";
+
+    rename(&format!("backup/branch-{name}"), "away");
+    assert!(fail(folder, drill).contains("whose folder is missing"));
+    rename("away", &format!("backup/branch-{name}"));
+
+    rename("backup/branches", "away");
+    assert!(fail(folder, drill).contains(&name));
+    succeed(folder, &format!("{drill} --branch {name}"));
+    succeed(folder, "record show later --config practice");
+}
+
+#[tokio::test]
 async fn the_server_checks_the_host_and_makes_a_backup_that_restores() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();

@@ -3,13 +3,13 @@
 //! A copy of its files would write to the same branch. So the location holds only for the directory
 //! that it was given to.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use candor_services::anchor::{self, Destination};
 use candor_services::backup::{DirectoryId, Location};
 use candor_services::files::read_text;
-use candor_storage::file;
+use candor_storage::{file, mount};
 use serde::{Deserialize, Serialize};
 
 use super::layout::{ANCHOR_CONFIG, BACKUP};
@@ -17,6 +17,8 @@ use super::layout::{ANCHOR_CONFIG, BACKUP};
 #[derive(Deserialize, Serialize)]
 struct Remembered {
     location: String,
+    /// Where its disk is mounted, unless it is a bucket.
+    mount_point: Option<PathBuf>,
     directory: DirectoryId,
 }
 
@@ -46,6 +48,17 @@ pub fn backup_location(directory: &Path) -> anyhow::Result<Option<String>> {
 
 /// Remembers a given location, or recalls the last one.
 pub(super) fn destination(given: Option<String>) -> anyhow::Result<Destination> {
+    // A service gives its location at every start, also when the disk is missing.
+    if let Ok(Some(last)) = read(Path::new("."))
+        && given.as_ref().is_none_or(|given| *given == last.location)
+        && let Some(Err(error)) = last.mount_point.as_deref().map(mount::require)
+    {
+        return Ok(Destination::Unusable(format!(
+            "nothing is backed up, because {error}: mount the disk, and start again. If it is gone \
+             for good, delete the ledger's `{BACKUP}`, and pass `--backup` again"
+        )));
+    }
+
     let Some(location) = given else {
         return Ok(recall().unwrap_or_else(|error| {
             Destination::Unusable(format!("nothing is backed up: {error:#}"))
@@ -53,6 +66,7 @@ pub(super) fn destination(given: Option<String>) -> anyhow::Result<Destination> 
     };
 
     let remembered = Remembered {
+        mount_point: mount::point_of(Path::new(&location)).ok(),
         location,
         directory: DirectoryId::of(Path::new("."))?,
     };
@@ -66,6 +80,7 @@ fn recall() -> anyhow::Result<Destination> {
     let Some(Remembered {
         location,
         directory,
+        ..
     }) = read(here)?
     else {
         return Ok(Destination::None);

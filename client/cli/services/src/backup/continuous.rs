@@ -41,7 +41,7 @@ pub(crate) struct Settings {
     pub(crate) resumes: bool,
     /// Ends the pause before the next copy.
     pub(crate) copy_wanted: Arc<Notify>,
-    /// Ends every pause before the next generation, because the server is about to stop.
+    /// Ends every pause before the next generation, as when the server is about to stop.
     pub(crate) last_generation_wanted: Arc<Notify>,
     pub(crate) owner: Option<Arc<Owner>>,
 }
@@ -344,6 +344,12 @@ impl Shared {
             }
             None if had_failed => tracing::warn!("backup: {name} works again"),
             _ => {}
+        }
+
+        // The cause was probably the same, so its alarm should end too.
+        if step == Step::Copy && had_failed && error.is_none() && self.has_failed(Step::Generation)
+        {
+            self.settings.last_generation_wanted.notify_one();
         }
 
         self.state.send_modify(|state| {

@@ -59,6 +59,8 @@ impl Location {
 
     /// Opens the branch in a folder, or with `None` the first one.
     pub(super) fn branch(&self, folder: Option<&str>, create: bool) -> anyhow::Result<Self> {
+        self.storage.require_present()?;
+
         let root = self.storage.location();
         let name = match folder {
             Some(folder) => format!("{}/{folder}", root.trim_end_matches('/')),

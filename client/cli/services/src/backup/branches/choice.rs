@@ -7,7 +7,7 @@ use candor_ledger::entry::{Body, Entry, MemberChange};
 use candor_ledger::policy::Policy;
 use candor_ledger::recovery::Recoveries;
 
-use super::{Branch, Branches, MAIN, last_restore, name_of};
+use super::{Branch, Branches, MAIN, last_restore, name_at, name_of};
 use crate::recovery::{FollowedPolicy, follow};
 
 impl Branches {
@@ -77,8 +77,8 @@ impl Branches {
         for branch in self.all() {
             if branch.problem.is_some() {
                 bail!(
-                    "a branch is damaged, so choose one with `--branch NAME`:{}",
-                    self.lines()
+                    "a branch is damaged, so choose the one that was last in use with `--branch NAME`:{}",
+                    self.choices()
                 );
             }
             // The restore reports what cannot be read.
@@ -96,7 +96,16 @@ impl Branches {
         {
             bail!(
                 "two copies of the ledger were in use side by side, so choose the real one with `--branch NAME`:{}",
-                self.lines()
+                self.choices()
+            );
+        }
+
+        let ended = name_at(last.sealed().unwrap_or_default());
+        if let Some(name) = self.deleted.iter().rfind(|name| **name > ended) {
+            bail!(
+                "the ledger went on in the branch `{name}`, whose folder is missing. To restore an \
+                 older one, without the later records and erasures, pass `--branch NAME`:{}",
+                self.choices()
             );
         }
 
@@ -122,21 +131,23 @@ impl Branches {
                 bail!(
                     "the policy proves the branch `{own}`, but the ledger was restored since, and \
                      went on in `{later}`. If that restore was yours and no practice, add `{flags}`. \
-                     For the policy's own, add `--branch {own}`:{lines}",
+                     For the policy's own, add `--branch {own}`:{choices}",
                     own = own.name,
                     later = branch.name,
                     flags = flags.join(" "),
-                    lines = self.lines()
+                    choices = self.choices()
                 );
             }
         }
         Ok(())
     }
 
-    fn lines(&self) -> String {
-        self.all()
-            .flat_map(|branch| ["\n  ".to_owned(), branch.to_string()])
-            .collect()
+    fn choices(&self) -> String {
+        let branches: Vec<_> = self
+            .all()
+            .map(|branch| format!(" `{}` ({})", branch.name, branch.extent()))
+            .collect();
+        branches.join(";")
     }
 }
 

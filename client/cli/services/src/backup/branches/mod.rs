@@ -33,11 +33,14 @@ pub(super) mod writer;
 
 const MAIN: &str = "main";
 const LIST: &str = "branches";
+const FOLDER_PREFIX: &str = "branch-";
 
 /// The branches of a backup, oldest first.
 pub struct Branches {
     main: Branch,
     later: Vec<Branch>,
+    /// The listed branches whose directories are gone.
+    deleted: Vec<String>,
 }
 
 /// One history of a ledger.
@@ -56,13 +59,31 @@ pub struct Branch {
 impl Branches {
     /// Reads the list. A branch that is damaged keeps no other from being used.
     pub async fn read(root: &Location) -> anyhow::Result<Self> {
+        let listed = names(root).await?.unwrap_or_default();
         let mut later = Vec::new();
-        for name in names(root).await?.unwrap_or_default() {
-            // Its owner has deleted its directory.
-            let Ok(location) = root.branch(Some(&folder(&name)), false) else {
-                continue;
-            };
-            later.push(Branch::new(name, location));
+        let mut deleted = Vec::new();
+        for name in &listed {
+            match root.branch(Some(&folder(name)), false) {
+                Ok(location) => later.push(Branch::new(name.clone(), location)),
+                Err(_) => deleted.push(name.clone()),
+            }
+        }
+
+        // Otherwise the loss of one small file would bring an old history back, with what was erased.
+        for found in root.storage.folders().await? {
+            if let Some(name) = found.strip_prefix(FOLDER_PREFIX)
+                && is_name(name)
+                && !listed.contains(name)
+            {
+                let location = root.branch(Some(&found), false)?;
+                if ManifestState::find(&location.storage)
+                    .await?
+                    .manifest
+                    .is_some()
+                {
+                    later.push(Branch::new(name.to_owned(), location));
+                }
+            }
         }
 
         let mut main = Branch::new(MAIN.to_owned(), root.branch(None, false)?);
@@ -76,7 +97,11 @@ impl Branches {
             }
         }
         later.sort_by_key(Branch::began);
-        Ok(Self { main, later })
+        Ok(Self {
+            main,
+            later,
+            deleted,
+        })
     }
 
     /// Returns all branches, oldest first.
@@ -131,6 +156,18 @@ impl Branch {
         Ok(())
     }
 
+    fn extent(&self) -> String {
+        match (&self.problem, &self.end) {
+            (Some(problem), _) => format!("cannot be read: {}", escaped(problem)),
+            (None, Some(end)) => format!(
+                "{} entries, until {:.19} UTC",
+                Count(end.size),
+                end.sealed.to_string().replace('T', " ")
+            ),
+            (None, None) => "empty".to_owned(),
+        }
+    }
+
     /// Returns an empty manifest if no run has completed.
     async fn manifest(&self) -> anyhow::Result<Manifest> {
         let published = ManifestState::find(&self.location.storage).await?;
@@ -166,22 +203,26 @@ impl Branch {
 
 impl fmt::Display for Branch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:24}  ", self.name)?;
-        match (&self.problem, &self.end) {
-            (Some(problem), _) => write!(f, "cannot be read: {}", escaped(problem)),
-            (None, Some(end)) => write!(
-                f,
-                "{} entries, until {:.19} UTC",
-                Count(end.size),
-                end.sealed.to_string().replace('T', " ")
-            ),
-            (None, None) => f.write_str("empty"),
-        }
+        write!(f, "{:24}  {}", self.name, self.extent())
     }
 }
 
 fn folder(name: &str) -> String {
-    format!("branch-{name}")
+    format!("{FOLDER_PREFIX}{name}")
+}
+
+/// A name becomes a part of a path.
+fn is_name(name: &str) -> bool {
+    name.bytes()
+        .all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
+}
+
+/// Returns the start of the name of a branch that begins at this time. Names sort by it.
+fn name_at(time: Micros) -> String {
+    format!(
+        "{:.17}",
+        time.to_string().replace('T', "-").replace(':', "")
+    )
 }
 
 /// Returns the names of the later branches, or `None` if the location cannot list its files.
@@ -190,15 +231,15 @@ async fn names(root: &Location) -> anyhow::Result<Option<BTreeSet<String>>> {
         return Ok(None);
     };
 
-    // A name becomes a part of a path.
-    let is_valid = |name: &&str| {
-        name.bytes()
-            .all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
-    };
     let names = files
         .iter()
         .filter_map(|file| file.strip_prefix(LIST)?.strip_prefix('/'));
-    Ok(Some(names.filter(is_valid).map(str::to_owned).collect()))
+    Ok(Some(
+        names
+            .filter(|name| is_name(name))
+            .map(str::to_owned)
+            .collect(),
+    ))
 }
 
 fn last_restore(changes: &[Receipt]) -> Option<Recovery> {
@@ -212,11 +253,8 @@ fn name_of(restore: &Recovery, changes: &[Receipt]) -> Option<String> {
     let first = changes
         .iter()
         .find(|change| change.proof.index == restore.seq)?;
-    let time = restore.time.to_string().replace('T', "-").replace(':', "");
-    Some(format!(
-        "{time:.17}-{:.6}",
-        hex::encode(sha3_256(&first.entry))
-    ))
+    let time = name_at(restore.time);
+    Some(format!("{time}-{:.6}", hex::encode(sha3_256(&first.entry))))
 }
 
 fn encode_changes(changes: &[Receipt]) -> anyhow::Result<Vec<u8>> {

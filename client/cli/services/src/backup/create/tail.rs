@@ -50,6 +50,8 @@ pub(in crate::backup) struct TailWriter<'a> {
     policy: Policy,
     /// The number of the newest manifest that the cluster is known to continue.
     manifest_number: u64,
+    /// The first entry of the segment that ends at `end`.
+    last_segment: Option<u64>,
     end: ParsedCheckpoint,
     /// The state of the audit at `end`.
     audit: Vec<u8>,
@@ -76,7 +78,9 @@ impl<'a> TailWriter<'a> {
         let location = &branch;
         let (manifest_number, manifest) = continued_manifest(&cluster, location).await?;
 
-        let (end, audit) = if let Some(segment) = tail::newest(location, manifest.size).await? {
+        let newest = tail::newest(location, manifest.size).await?;
+        let last_segment = newest.as_ref().map(|segment| segment.first);
+        let (end, audit) = if let Some(segment) = newest {
             let end = segment.end().clone();
             let mut audit = segment.audit;
             if audit.is_empty() {
@@ -110,6 +114,7 @@ impl<'a> TailWriter<'a> {
             cluster,
             policy,
             manifest_number,
+            last_segment,
             end,
             audit,
             stale_at,
@@ -154,6 +159,7 @@ impl<'a> TailWriter<'a> {
         let is_behind = newest.size < self.end.size;
         if newest.size > self.end.size {
             self.check_new_generation().await?;
+            self.require_end().await?;
             self.copy(newest).await?;
             self.progressed = Instant::now();
         } else if !is_behind && newest.chain != self.end.chain {
@@ -201,6 +207,25 @@ impl<'a> TailWriter<'a> {
         {
             let (number, _) = continued_manifest(&self.cluster, &self.location).await?;
             self.manifest_number = number;
+        }
+        Ok(())
+    }
+
+    /// If disks were swapped, the next segment would follow a gap, which no restore gets past.
+    async fn require_end(&self) -> anyhow::Result<()> {
+        if let Some(first) = self.last_segment
+            && self
+                .location
+                .storage
+                .len(&tail::name(first))
+                .await?
+                .is_none()
+        {
+            let (_, manifest) = continued_manifest(&self.cluster, &self.location).await?;
+            ensure!(
+                manifest.size >= self.end.size,
+                NeedsGeneration("the last segment is missing")
+            );
         }
         Ok(())
     }
@@ -268,6 +293,7 @@ impl<'a> TailWriter<'a> {
             NeedsGeneration("another process wrote the next segment, or it is damaged")
         );
 
+        self.last_segment = Some(self.end.size);
         self.end = newest;
         self.audit = saved;
         self.stale_at = stale_at;
