@@ -65,6 +65,14 @@ pub(crate) fn check_model_event_under<'s>(
         return Ok(());
     }
 
+    // Only its mandate can require an evaluation, and an approval is renewed while the model is in use.
+    if revision >= Revision::V4
+        && event == DeploymentApproved
+        && last.is_none_or(|last| *last == Deployed)
+    {
+        return Ok(());
+    }
+
     let predecessors: Vec<_> = predecessors.iter().map(|event| event.name()).collect();
     let expected = predecessors.join("` or `");
     match last {
@@ -121,8 +129,10 @@ mod tests {
         assert!(check_model_event(lifecycle, "deployed").is_err());
         assert!(check_model_event([], "deployed").is_err());
         assert_eq!(check_model_event(lifecycle, DOCUMENT_EVENT), Ok(()));
-        assert!(check_model_event([DOCUMENT_EVENT], "deployment_approved").is_err());
-        assert!(check_model_event([], "deployment_approved").is_err());
+        assert_eq!(check_model_event([], "deployment_approved"), Ok(()));
+        assert!(
+            check_model_event_under(Revision::V3, [DOCUMENT_EVENT], "deployment_approved").is_err()
+        );
         assert_eq!(
             check_model_event(["evaluation_completed"], "deployment_approved"),
             Ok(())

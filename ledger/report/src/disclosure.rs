@@ -101,7 +101,11 @@ impl<'b> Selection<'b> {
     pub(crate) fn shown_contents(&self) -> ShownContents {
         let mut shown = ShownContents::default();
         for case in &self.cases {
-            shown.add(&Subject::Decision(case.id.to_owned()), &case.contents);
+            shown.add(
+                &Subject::Decision(case.id.to_owned()),
+                &case.entries,
+                &case.contents,
+            );
         }
 
         for table in &self.bundle.unverified.tables {

@@ -38,6 +38,7 @@ impl VerifiedEvidence {
         {
             contents.add(
                 &first.subject,
+                &entries,
                 &CaseContents::new(&entries, &proved, StatedTexts::default()),
             );
         }

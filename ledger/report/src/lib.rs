@@ -59,7 +59,7 @@ pub use expired::{Expired, expired_json};
 pub use issuer::{Issuer, LocalZone};
 pub use outline::Outline;
 #[doc(hidden)]
-pub use page::{TRANSCRIPT_STYLE, TimelinePage, TranscriptView, case_html};
+pub use page::{TRANSCRIPT_STYLE, TimelinePage, TranscriptView, case_html, has_reasons};
 pub use page::{evidence_file_name, timeline_html};
 pub use scope::{Expected, Scope};
 #[doc(hidden)]

@@ -47,7 +47,7 @@ const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("schemas/json/decision-1.json", "03785bbe17ec"),
     ("schemas/json/inference-1.json", "75d95b2ee166"),
     ("records/src/case.rs", "d4a3d108a18f"),
-    ("records/src/lifecycle.rs", "429e7d49a9a2"),
+    ("records/src/lifecycle.rs", "d1e1ead39ce9"),
     ("records/src/mandate", "5f80c560f915"),
     ("records/src/retraction.rs", "0f0222037ba3"),
     ("records/src/review.rs", "10ba7d721527"),
@@ -59,7 +59,7 @@ const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("report/src/cases.rs", "75425a0f9e20"),
     ("report/src/contents/case.rs", "810987aeb0b7"),
     ("report/src/judge.rs", "ac1c96151bb5"),
-    ("report/src/page", "a82a528307d6"),
+    ("report/src/page", "5305286db577"),
 ];
 
 fn path(relative: &str) -> PathBuf {

@@ -3,10 +3,10 @@
 use candor_ledger::contents::Contents;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::Seq;
-use candor_records::json::parse_erasable_fields;
-use candor_records::privacy::ERASABLE_FIELDS_ROLE;
 use candor_records::schema::field;
+use candor_records::transcript::role::REQUEST;
 use candor_records::view::Record;
+use candor_report::has_reasons;
 
 const EXPLANATION_ROLE: &str = "explanation";
 
@@ -34,13 +34,13 @@ pub(super) fn visible<'c>(case: &'c [&Entry]) -> impl Iterator<Item = Seq> + 'c 
     explained.map(|record| record.entry.seq)
 }
 
-/// Returns the records whose erasable fields were read and include an explanation.
+/// Returns the records whose contents were read, and give reasons.
 pub(super) fn read(contents: &Contents) -> impl Iterator<Item = Seq> {
     contents.iter().filter_map(|(seq, role, content)| {
-        if role != ERASABLE_FIELDS_ROLE {
+        // A long conversation's requests take long to rebuild.
+        if role == REQUEST {
             return None;
         }
-        let fields = parse_erasable_fields(&content.to_bytes())?;
-        field::EXPLANATION.read(fields.as_object()?).map(|_| seq)
+        has_reasons(role, content.media_type(), &content.to_bytes()).then_some(seq)
     })
 }

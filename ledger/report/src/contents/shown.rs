@@ -1,9 +1,13 @@
 //! The contents of a file, as a verdict lists them.
 
-use candor_ledger::entry::Subject;
+use std::collections::BTreeMap;
+
+use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::text::base64;
+use candor_records::schema::{Status, field};
 use candor_records::timeline::describe_content;
 use candor_records::transcript::{Block, Part, visible};
+use candor_records::view::Record;
 use serde::Serialize;
 
 use super::case::CaseContents;
@@ -43,9 +47,10 @@ impl ShownText {
 }
 
 impl ShownContents {
-    pub(crate) fn add(&mut self, subject: &Subject, case: &CaseContents) {
+    pub(crate) fn add(&mut self, subject: &Subject, entries: &[&Entry], case: &CaseContents) {
         let counts = case.counts();
         self.counts += counts;
+        let mut unfinished = unfinished_calls(entries);
 
         for turn in case
             .transcript
@@ -69,6 +74,17 @@ impl ShownContents {
                         is_proved: counts.proved > 0 && !block.is_unproved,
                     });
                 }
+            }
+
+            if let Some(text) = unfinished.remove(&turn.entry) {
+                self.texts.push(ShownText {
+                    subject: subject.to_string(),
+                    entry: turn.entry,
+                    label: "Note".to_owned(),
+                    text,
+                    base64: None,
+                    is_proved: true,
+                });
             }
         }
 
@@ -102,6 +118,23 @@ impl ShownContents {
             });
         }
     }
+}
+
+/// Returns a remark for each entry whose answer may lack its end, which could change its meaning.
+fn unfinished_calls(entries: &[&Entry]) -> BTreeMap<u64, String> {
+    let mut remarks = BTreeMap::new();
+    for record in entries.iter().filter_map(|entry| Record::of(entry)) {
+        if let Some(status @ (Status::Incomplete | Status::Timeout | Status::Error)) =
+            record.get(field::STATUS)
+        {
+            let cause = record.get(field::ERROR_TYPE).unwrap_or(status.name());
+            remarks.insert(
+                record.entry.seq.0,
+                format!("This call did not finish ({cause}), so any answer may be cut off."),
+            );
+        }
+    }
+    remarks
 }
 
 /// Takes a block apart, so that a tool's result does not pass for the words of its caller.

@@ -31,6 +31,7 @@ mod transcript;
 mod words;
 
 pub(crate) use layouts::render;
+pub use person::has_reasons;
 pub(crate) use sections::{count, id, limits};
 pub use timeline_page::TimelinePage;
 pub use timelines::{case_html, evidence_file_name};

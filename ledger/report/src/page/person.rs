@@ -48,6 +48,13 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
         return timelines::write_conversation(page, &case.contents, &case.entries, case.revision);
     };
 
+    if case.revision >= Revision::V4
+        && record.get(field::READER) == Some("data-subject")
+        && case.records().all(|record| record.is_a(RecordKind::Access))
+    {
+        return write_access_request(page, case, record);
+    }
+
     // The reviews of a shared case may be withheld, so its ending is not known.
     let is_shared = selection.bundle.withheld.cases.contains(case.id);
     let shows_ending = case.revision >= Revision::V3 && !is_shared;
@@ -127,6 +134,15 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     timelines::write_download_link(page, selection, case);
 }
 
+/// Returns whether a content has reasons that a person's report would show.
+pub fn has_reasons(role: &str, media_type: &str, bytes: &[u8]) -> bool {
+    let parts = describe_content_under(Revision::default(), role, media_type, bytes);
+    parts.iter().any(|(label, text)| match label.as_str() {
+        "output" => !reasons_in_output(text).is_empty(),
+        label => REASONS.contains(&label) && !text.trim().is_empty(),
+    })
+}
+
 /// Returns the reasons that are members of a result in JSON, as Python's logger stores them.
 fn reasons_in_output(text: &str) -> Vec<String> {
     let output: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
@@ -143,6 +159,20 @@ fn reasons_in_output(text: &str) -> Vec<String> {
         }
     }
     reasons
+}
+
+fn write_access_request(page: &mut Html, case: &Case<'_>, record: Record<'_>) {
+    let when = day(case.local(record.occurred()));
+    page.text(
+        "h2",
+        &format!("Your request for access, answered on {when}"),
+    );
+
+    let answer = record
+        .get(field::WHAT)
+        .unwrap_or("not recorded")
+        .replace('-', " ");
+    page.facts([("Answer", answer.as_str()), ("Reference", case.id)]);
 }
 
 /// Says why the report has no reasons for a decision.
