@@ -228,6 +228,8 @@ class Tasks(Traffic):
         self.ask(ann, [user(new_id())], {"x-session-id": session}, user=ann)
         self.wait_until_recorded()
 
+        call = next(self.client.find(decision=session, kind="inference"))
+        self.assertIn(self.calls[0].case, call.subject)
         run("hold", "set", session, "--approver=legal")
         self.assertIn(self.calls[0].case, run("hold", "list"))
         erase("--person", ann)

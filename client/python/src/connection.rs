@@ -220,7 +220,8 @@ impl Connection {
 
     fn auditlog<'py>(&self, py: Python<'py>, subject: String) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
-            Ok(AuditTrail::from(client.auditlog(&subject).await?))
+            let subject = client.subject(&subject).await?;
+            Ok(AuditTrail::from(client.case_trail(&subject).await?))
         })
     }
 
@@ -334,6 +335,7 @@ impl Connection {
                         actor,
                         kind,
                     };
+                    let search = client.follow_case(search).await?;
                     let client = client.clone().with_lost_keys(&lost_keys);
                     Some(
                         match records::parse_period(since.as_deref(), until.as_deref())? {

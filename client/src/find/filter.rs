@@ -78,12 +78,7 @@ impl RecordFilter {
 
     pub(super) async fn resolve(&self, client: &Client) -> Result<ResolvedFilter, Error> {
         let mut alternatives = Vec::new();
-        let mut rest = self.search.clone();
-        if let Some(id) = &rest.decision
-            && let Some(case) = Box::pin(client.case_behind(id)).await?
-        {
-            rest.decision = Some(case);
-        }
+        let mut rest = client.follow_case(self.search.clone()).await?;
 
         let mut observed_model = self.observed_model.clone();
         if observed_model.is_none() {

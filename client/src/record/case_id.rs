@@ -140,7 +140,7 @@ impl Client {
         Ok(Some(case))
     }
 
-    /// Returns the case that the ID of a session or a trace leads to, unless a case has that ID itself.
+    /// Returns the case that the ID of a session, a trace or a response leads to, unless a case has that ID itself.
     #[doc(hidden)]
     pub async fn case_behind(&self, id: &str) -> Result<Option<String>, Error> {
         let own = self.find_records(&by_decision(id.to_owned())).await?;
@@ -151,7 +151,36 @@ impl Client {
         if own.next.is_some() || records.any(|record| !record.is_a(RecordKind::Hold)) {
             return Ok(None);
         }
-        self.case_of(id).await
+        self.case_of_any(id).await
+    }
+
+    /// Makes a search by case also take the ID of a session or a response.
+    #[doc(hidden)]
+    pub async fn follow_case(&self, mut search: Search) -> Result<Search, Error> {
+        if let Some(id) = &search.decision
+            && let Some(case) = Box::pin(self.case_behind(id)).await?
+        {
+            search.decision = Some(case);
+        }
+        Ok(search)
+    }
+
+    /// Like [`Client::case_of`], and also by the ID that a provider gave its response. An erasure does not
+    /// take that, because it might mean one call or all of them.
+    async fn case_of_any(&self, id: &str) -> Result<Option<String>, Error> {
+        let case = self.case_of(id).await?;
+        if case.is_some() || name_problem(id).is_some() {
+            return Ok(case);
+        }
+
+        // That index also has the IDs that callers choose, which may be those of future cases.
+        let mut calls = self
+            .find_rest(NextPage::new([by_trace(id_name(id))]))
+            .await?;
+        calls.retain(|item| {
+            Record::of(&item.entry).is_some_and(|call| call.get(field::RESPONSE_ID) == Some(id))
+        });
+        Ok(only_case(&calls))
     }
 
     /// Returns the other case that a text stands for, if it is a turn's ID.
@@ -186,7 +215,7 @@ impl Client {
         };
         if is_unknown
             && let Subject::Decision(id) = subject
-            && let Some(case) = Box::pin(self.case_of(id)).await?
+            && let Some(case) = Box::pin(self.case_of_any(id)).await?
         {
             return self.auditlog(&Subject::Decision(case).to_string()).await;
         }

@@ -21,7 +21,7 @@ use crate::response::recorded::{Recorded, occurred};
 
 mod candidates;
 
-const SESSION_ADVICE: &str = "If this is the ID of a gateway's session, its chat is NOT affected: \
+const SESSION_ADVICE: &str = "If this is the ID of a call or a session, its chat is NOT affected: \
     repeat this with the ID of each case that `candor record find ID` lists";
 
 /// A legal hold that was set or lifted.

@@ -94,11 +94,10 @@ impl Timeline {
         subject: &Subject,
         as_of: Option<Moment>,
     ) -> Result<Self, Error> {
-        let subject = subject.to_string();
         let (trail, past) = match as_of {
-            None => (client.auditlog(&subject).await?, None),
+            None => (client.case_trail(subject).await?, None),
             Some(moment) => {
-                let mut past = client.auditlog_as_of(&subject, moment).await?;
+                let mut past = client.auditlog_as_of(&subject.to_string(), moment).await?;
                 (past.take_trail(), Some(past))
             }
         };

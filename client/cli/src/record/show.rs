@@ -90,11 +90,15 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     let mut matches_json = Vec::new();
     for record in &matches.records {
         let name = args.matching_field(record);
+        // A session is stored only as a digest.
+        let is_session =
+            name == "trace_id" && field(record, name) != Some(encode_name(args.subject.trim()));
+        let label = if is_session { "session" } else { name };
         let subject = record.entry.subject.to_string();
         let id = escaped(&args.subject);
         let seq = record.seq();
         text.push(format_args!(
-            "{id} is the {name} of entry {seq} in {}",
+            "{id} is the {label} of entry {seq} in {}",
             escaped(&subject)
         ));
         matches_json.push(json!({ "entry": seq.0, "field": name, "subject": subject }));

@@ -264,9 +264,8 @@ async fn get_evidence(call: ApiCall, query: EvidenceQuery) -> Result<Evidence, P
     let subject = call.subject()?;
     check_size(client, &subject).await?;
 
-    let name = subject.to_string();
     let mut trail = client
-        .auditlog(&name)
+        .case_trail(&subject)
         .await
         .map_err(|error| unknown_case(&subject, error))?;
 
@@ -275,7 +274,7 @@ async fn get_evidence(call: ApiCall, query: EvidenceQuery) -> Result<Evidence, P
         && newest.path.is_none()
     {
         client.receipt(newest.entry.seq).await?;
-        trail = client.auditlog(&name).await?;
+        trail = client.auditlog(&trail.subject.to_string()).await?;
     }
 
     evidence::prove_case(client, &trail, &options)
@@ -285,7 +284,7 @@ async fn get_evidence(call: ApiCall, query: EvidenceQuery) -> Result<Evidence, P
 
 /// Refuses a large case before it is fetched, by the ordinal of its newest record.
 async fn check_size(client: &Client, subject: &Subject) -> Result<(), Problem> {
-    let mut search = search_for(subject);
+    let mut search = client.follow_case(search_for(subject)).await?;
     if matches!(subject, Subject::Model(_)) {
         search.kind = Some(RecordKind::Model.to_string());
     }
@@ -293,6 +292,8 @@ async fn check_size(client: &Client, subject: &Subject) -> Result<(), Problem> {
     let newest = client
         .find_before(&search, None, SIZE_CHECK_RECORDS)
         .await?;
+    let followed = search.decision.map(Subject::Decision);
+    let subject = followed.as_ref().unwrap_or(subject);
     let is_too_large = newest
         .entries
         .iter()

@@ -49,7 +49,7 @@ pub(super) fn operation() -> ApiOperation {
 struct Query {
     /// Any recorded ID, such as that of a case, session, request, response or tool call.
     id: Option<RawName>,
-    /// The decision's ID.
+    /// The decision's ID. That of a session or a response stands for its case.
     decision: Option<RawName>,
     /// The trace ID.
     trace: Option<RawName>,
@@ -113,7 +113,7 @@ async fn find(call: ApiCall, query: Query) -> Result<RecordPage, Problem> {
 
 /// Returns the matches of one page, and the position before which the next one begins.
 async fn search(client: &Client, query: &Query) -> Result<(Vec<Recorded>, Option<Seq>), Error> {
-    let search = query.search();
+    let search = client.follow_case(query.search()).await?;
     let mut matches = Vec::new();
     let is_blank = |person: &String| candor_records::names::normalise(person).is_empty();
     if search.person.as_ref().is_some_and(is_blank) {

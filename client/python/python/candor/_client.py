@@ -320,6 +320,7 @@ class Client(_Base):
 
         `since` and `until` are inclusive, and apply to `Recorded.occurred`. A date includes that
         whole day in UTC, and a `timedelta` means that long ago. Check `Recorded.retracted`.
+        `decision` also takes the ID of a gateway's session or response, and finds its case.
         """
         version = to_version(model_version)
         filters = [*_to_identifiers(decision, trace_id, person), model, version, actor, kind]

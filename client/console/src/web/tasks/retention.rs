@@ -150,7 +150,7 @@ async fn change_hold(client: Client, form: Fields) -> anyhow::Result<Outcome> {
     };
 
     // This fails unless the case exists: a hold on a mistyped ID would protect nothing.
-    let trail = match client.auditlog(&subject.to_string()).await {
+    let trail = match client.case_trail(&subject).await {
         Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {
             let message = format!("No case has the ID `{id}`. Nothing was changed.");
             return Err(invalid("id", message));
