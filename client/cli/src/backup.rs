@@ -448,7 +448,9 @@ pub(crate) fn describe_missing_outputs(missing: u64) -> String {
     match missing {
         0 => String::new(),
         1 => "\n1 output is missing: no node had it".to_owned(),
-        count => format!("\n{count} outputs are missing: no node had them"),
+        count => format!(
+            "\n{count} outputs are missing: no node had them, or a later erasure removed them"
+        ),
     }
 }
 

@@ -145,6 +145,7 @@ fn describe(options: &Options, started: &Started) -> String {
         &format!("candor record find --config {}", quoted(&directory)),
     );
     match options.backup.as_ref().or(started.backup.as_ref()) {
+        _ if started.backup_problem.is_some() => row("backups", "FAILING: see the warning above"),
         Some(location) => {
             row("backups", &format!("continuously, to {location}"));
             row("keys", &describe_keys(&directory, started));

@@ -199,8 +199,17 @@ async fn a_missing_disk_or_file_neither_moves_the_backup_nor_restores_an_old_bra
         candor_storage::Storage::open(folder.join("backup").to_str().unwrap(), false).unwrap();
     rename("backup", "away");
     assert!(storage.probe().await.is_err());
+
+    // A server that starts without the disk goes on by itself once that is back.
+    let (mut server, _) = serve(folder, &[]).await;
+    succeed(folder, "record add meanwhile --field model=m");
+    let problem = folder.join("ledger").join(LedgerDirectory::BACKUP_PROBLEM);
+    wait_until(|| problem.exists()).await;
     assert!(!folder.join("backup").exists());
     rename("away", "backup");
+    wait_until(|| !problem.exists()).await;
+    server.signal(Signal::TERM);
+    assert!(server.0.wait().unwrap().success());
 
     rename("ledger", "lost");
     succeed(folder, "restore backup ledger --key lost/recovery.key");
@@ -220,6 +229,7 @@ async fn a_missing_disk_or_file_neither_moves_the_backup_nor_restores_an_old_bra
     assert!(fail(folder, drill).contains(&name));
     succeed(folder, &format!("{drill} --branch {name}"));
     succeed(folder, "record show later --config practice");
+    succeed(folder, "record show meanwhile --config practice");
 }
 
 #[tokio::test]

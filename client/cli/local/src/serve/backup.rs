@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use candor_services::anchor::{self, Destination};
 use candor_services::backup::{DirectoryId, Location};
 use candor_services::files::read_text;
@@ -54,7 +54,7 @@ pub(super) fn destination(given: Option<String>) -> anyhow::Result<Destination> 
         && let Some(Err(error)) = last.mount_point.as_deref().map(mount::require)
     {
         return Ok(Destination::Unusable(format!(
-            "nothing is backed up, because {error}: mount the disk, and start again. If it is gone \
+            "nothing is backed up, because {error}: mount the disk. If it is gone \
              for good, delete the ledger's `{BACKUP}`, and pass `--backup` again"
         )));
     }
@@ -73,6 +73,25 @@ pub(super) fn destination(given: Option<String>) -> anyhow::Result<Destination> 
     file::replace(Path::new(BACKUP), toml::to_string(&remembered)?)
         .with_context(|| format!("cannot write `{BACKUP}`"))?;
     Ok(Destination::Given(remembered.location))
+}
+
+/// Lets a server wait for a missing disk, which at boot may be mounted a little later.
+pub(super) fn await_disk(destination: Destination) -> Destination {
+    let here = Path::new(".");
+    if matches!(destination, Destination::Unusable(_))
+        && let Ok(Some(last)) = read(here)
+        && DirectoryId::of(here).is_ok_and(|own| own == last.directory)
+    {
+        return Destination::Awaited(last.location, require_disk);
+    }
+    destination
+}
+
+fn require_disk() -> anyhow::Result<()> {
+    match destination(None)? {
+        Destination::Unusable(reason) => bail!(reason),
+        _ => Ok(()),
+    }
 }
 
 fn recall() -> anyhow::Result<Destination> {

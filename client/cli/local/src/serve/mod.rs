@@ -70,6 +70,8 @@ pub struct Started {
     pub has_console: bool,
     /// The location of `--backup`, from this start or an earlier one.
     pub backup: Option<String>,
+    /// Why the backup's location cannot be used, of which the server has warned.
+    pub backup_problem: Option<String>,
     /// Whether the backup gets the directory's keys.
     pub has_recovery_key: bool,
     /// Whether the recovery key is still in the directory.
@@ -105,18 +107,22 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
             bail!(message);
         }
 
+        let mut backup_problem = None;
         let backup = match &destination {
             Destination::Given(to) => {
                 create_key_for_new_backup(to).await?;
                 Some(to.clone())
             }
-            Destination::Remembered(to) => Some(to.clone()),
+            Destination::Remembered(to) | Destination::Awaited(to, _) => Some(to.clone()),
             Destination::Unusable(reason) => {
                 writing::warn(reason);
+                backup_problem = Some(reason.clone());
                 None
             }
             Destination::None => None,
         };
+
+        let destination = backup::await_disk(destination);
         let ready = locks::announce_ready(&directory).await?;
 
         // Dropping the set ends the console.
@@ -132,6 +138,7 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
                     has_recovery_key: Path::new(layout::RECIPIENT).exists(),
                     holds_recovery_key: Path::new(layout::RECOVERY_KEY).exists(),
                     backup,
+                    backup_problem,
                 });
                 if let Some(command) = console {
                     background.spawn(console::run(command));

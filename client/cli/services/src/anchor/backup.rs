@@ -15,7 +15,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::config::{self, Config};
-use crate::backup::continuous::{self, Settings, State, Step};
+use crate::backup::continuous::{self, RequireDisk, Settings, State, Step};
 use crate::backup::keys::Owner;
 use crate::backup::{Options, Retention};
 
@@ -40,6 +40,7 @@ impl Backup {
         backup: &config::Backup,
         resumes: bool,
         owner: Option<Arc<Owner>>,
+        require_disk: Option<RequireDisk>,
     ) -> anyhow::Result<Self> {
         let in_state = || config.state.join("scratch");
         let scratch = backup.scratch.clone().unwrap_or_else(in_state);
@@ -56,6 +57,7 @@ impl Backup {
             generation_interval: backup.generation_interval,
             resumes,
             owner,
+            require_disk,
             last_generation_wanted: Arc::clone(&last_generation_wanted),
             copy_wanted: Arc::clone(&copy_wanted),
             options: Options {

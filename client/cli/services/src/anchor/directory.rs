@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::backup::{Backup, LAG_MAX};
 use super::config::Config;
-use crate::backup::continuous::Step;
+use crate::backup::continuous::{RequireDisk, Step};
 use crate::backup::keys::Owner;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,6 +30,8 @@ pub enum Destination {
     Given(String),
     /// The location that an earlier start was given.
     Remembered(String),
+    /// Such a location whose disk is missing, with the check that passes once it is back.
+    Awaited(String, RequireDisk),
     /// The reason why the remembered location is not used.
     Unusable(String),
 }
@@ -59,11 +61,14 @@ impl DirectoryBackup {
             .as_ref()
             .is_some_and(|backup| !backup.to.is_empty());
         match &self.destination {
-            Destination::None | Destination::Remembered(_) | Destination::Unusable(_)
+            Destination::None
+            | Destination::Remembered(_)
+            | Destination::Awaited(..)
+            | Destination::Unusable(_)
                 if has_own => {}
             Destination::None => self.report(None),
             Destination::Unusable(reason) => self.report(Some(reason)),
-            Destination::Given(to) | Destination::Remembered(to) => {
+            Destination::Given(to) | Destination::Remembered(to) | Destination::Awaited(to, _) => {
                 let backup = config.backup.get_or_insert_default();
                 backup.to.clone_from(to);
                 backup.client = Some(self.client.clone());

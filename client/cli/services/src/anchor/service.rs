@@ -16,7 +16,7 @@ use super::authority::AuthorityClient;
 use super::backup::Backup;
 use super::config::Config;
 use super::daily::DailyTask;
-use super::directory::DirectoryBackup;
+use super::directory::{Destination, DirectoryBackup};
 use super::heads::HeadsTask;
 use super::http::Http;
 use super::indexing::IndexTask;
@@ -275,6 +275,12 @@ fn start_backup(
 ) -> anyhow::Result<Option<Backup>> {
     let resumes = directory.is_some_and(|directory| directory.resumes);
     let owner = directory.map(|directory| Arc::clone(&directory.owner));
-    let start = |backup| Backup::start(config, backup, resumes, owner);
-    config.backup.as_ref().map(start).transpose()
+    let Some(backup) = &config.backup else {
+        return Ok(None);
+    };
+    let require_disk = match directory.map(|directory| &directory.destination) {
+        Some(Destination::Awaited(to, require)) if *to == backup.to => Some(*require),
+        _ => None,
+    };
+    Backup::start(config, backup, resumes, owner, require_disk).map(Some)
 }

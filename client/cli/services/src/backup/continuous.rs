@@ -28,6 +28,10 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// The shortest time between two generations, and the pause after one that was not published.
 const GENERATION_PAUSE: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_mins(1);
+const DISK_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Fails while the disk of a backup is missing.
+pub(crate) type RequireDisk = fn() -> anyhow::Result<()>;
 
 pub(crate) struct Settings {
     pub(crate) to: String,
@@ -44,6 +48,8 @@ pub(crate) struct Settings {
     /// Ends every pause before the next generation, as when the server is about to stop.
     pub(crate) last_generation_wanted: Arc<Notify>,
     pub(crate) owner: Option<Arc<Owner>>,
+    /// Given if the disk was missing at the start. The backup then waits for it.
+    pub(crate) require_disk: Option<RequireDisk>,
 }
 
 /// A job whose last attempt may have failed.
@@ -114,9 +120,9 @@ impl State {
 pub(crate) fn start(settings: Settings) -> anyhow::Result<watch::Receiver<State>> {
     // A mistake in these fails the start.
     Config::read(&settings.client)?;
-    let open = || Location::open(&settings.to, settings.archive.as_deref(), true);
-    let for_tail = open()?;
-    let for_generations = open()?.with_scratch(settings.options.scratch.clone());
+    if settings.require_disk.is_none() {
+        Location::open(&settings.to, settings.archive.as_deref(), true)?;
+    }
 
     let (state, receiver) = watch::channel(State {
         entries: 0,
@@ -134,9 +140,13 @@ pub(crate) fn start(settings: Settings) -> anyhow::Result<watch::Receiver<State>
         generation_wanted: Notify::new(),
     });
 
-    spawn(&shared, async move |shared| shared.follow(&for_tail).await)?;
     spawn(&shared, async move |shared| {
-        shared.make_generations(&for_generations).await;
+        shared.follow(&shared.open(Step::Copy).await).await;
+    })?;
+    spawn(&shared, async move |shared| {
+        let scratch = shared.settings.options.scratch.clone();
+        let location = shared.open(Step::Generation).await.with_scratch(scratch);
+        shared.make_generations(&location).await;
     })?;
     Ok(receiver)
 }
@@ -163,6 +173,27 @@ fn spawn(
 }
 
 impl Shared {
+    /// Waits for the location. Until then, every attempt of this step counts as failed.
+    async fn open(&self, step: Step) -> Location {
+        let Settings {
+            to,
+            archive,
+            require_disk,
+            ..
+        } = &self.settings;
+        loop {
+            let present = require_disk.map_or(Ok(()), |require| require());
+            match present.and_then(|()| Location::open(to, archive.as_deref(), false)) {
+                Ok(location) => return location,
+                Err(_) if step == Step::Generation => {
+                    self.state.send_modify(|state| state.runs += 1);
+                }
+                Err(error) => self.record(step, Some(&error)),
+            }
+            sleep(DISK_POLL_INTERVAL).await;
+        }
+    }
+
     async fn follow(&self, location: &Location) {
         let mut writer = None;
         let mut last_audit = Vec::new();
