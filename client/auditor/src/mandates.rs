@@ -82,6 +82,13 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
         _ => Rating::NotEvidenced,
     };
 
+    let status = match governed {
+        _ if !is_proved => export.outcome.exit_code(),
+        Rating::Yes => 0,
+        Rating::No => VIOLATED,
+        _ => COULD_NOT_CHECK,
+    };
+
     read::print(&match output {
         Output::Json => {
             let report = json!({
@@ -97,19 +104,17 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
             format!("{report:#}\n")
         }
         Output::Text if is_proved => {
-            verdict + &render_text(&cases, &retracted, governed, is_partial, is_yes_withheld)
+            // The export's outcome is not the command's.
+            let verdict = verdict
+                .strip_suffix(" (exit status 0)\n")
+                .unwrap_or(&verdict);
+            format!("{verdict}\n")
+                + &render_text(&cases, &retracted, governed, is_partial, is_yes_withheld)
         }
         Output::Text => verdict,
     });
 
-    if !is_proved {
-        return Ok(export.outcome.exit_code());
-    }
-    Ok(match governed {
-        Rating::Yes => 0,
-        Rating::No => VIOLATED,
-        _ => COULD_NOT_CHECK,
-    })
+    Ok(status)
 }
 
 /// Files a record or an erasure under its case, or else with its tenant's approvals.
@@ -225,7 +230,8 @@ fn render_text(
         page.line("caveat", caveat);
     }
     if is_partial {
-        let caveat = "the export leaves out entries, which could withdraw an approval";
+        let caveat = "the export leaves out entries, which could withdraw an approval: ask for \
+                      one from entry 0, made with the right `audit-all`";
         page.line("caveat", caveat);
     }
 

@@ -563,6 +563,7 @@ impl<'b> Case<'b> {
     pub(crate) fn governed(&self) -> Option<Rating> {
         match &self.judgement {
             Some(judgement) => Some(judgement.rating()),
+            None if self.is_retracted && self.revision >= Revision::V4 => None,
             None if self.has_withheld_approval => Some(Rating::NotEvidenced),
             None => None,
         }

@@ -54,6 +54,9 @@ pub(crate) fn judge_cases(mut selection: Selection<'_>, revision: Revision) -> S
                 retracted_violations_under(revision, entries, &approvals, &approvers, as_of);
             case.rests_on_retraction =
                 rests_on_retraction(revision, entries, &approvals, &approvers);
+        } else if revision >= Revision::V4 {
+            // Without the approval, nothing shows that the retracted records were in order.
+            case.rests_on_retraction = case.is_retracted;
         }
 
         let mut steps: Vec<_> = entries.iter().filter_map(|entry| Step::of(entry)).collect();

@@ -56,10 +56,10 @@ const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("records/src/transcript", "8f8487402c8a"),
     ("records/src/view.rs", "33e2f1d93ed7"),
     ("records/src/wire", "d136b10087b5"),
-    ("report/src/cases.rs", "75425a0f9e20"),
+    ("report/src/cases.rs", "d764b9710c23"),
     ("report/src/contents/case.rs", "810987aeb0b7"),
-    ("report/src/judge.rs", "ac1c96151bb5"),
-    ("report/src/page", "5305286db577"),
+    ("report/src/judge.rs", "559279a17065"),
+    ("report/src/page", "bddc6dcea378"),
 ];
 
 fn path(relative: &str) -> PathBuf {

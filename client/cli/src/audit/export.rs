@@ -603,6 +603,9 @@ fn report_text(report: &ExportReport, out: &Path, digest: &str) -> String {
         "included   {} entries, {hidden}",
         report.shown
     ));
+    if report.hidden > 0 && !report.tenant.is_empty() {
+        text.push("note       the ledger has tenants of its own; to include all tenants, use the right `audit-all`, as in `--config ledger/operator.toml`");
+    }
     text.push(format_args!(
         "digest     sha3-256:{digest} (of export.json; identifies the complete export)"
     ));

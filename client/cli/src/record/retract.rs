@@ -142,6 +142,13 @@ fn retract_import(
     let (actor, counts) = session::block_on(async {
         let client = args.connection.client()?;
         let actor = Arguments::find_importer(&client, range).await?;
+        if client
+            .caller()
+            .await?
+            .is_some_and(|caller| caller.actor == actor)
+        {
+            warn_of_own_import(args)?;
+        }
         let counts = args.retract(&client, &actor, range).await?;
         Ok((actor, counts))
     })?;
@@ -160,6 +167,17 @@ fn retract_import(
     } else {
         ExitCode::FAILURE
     })
+}
+
+fn warn_of_own_import(args: &Arguments) -> anyhow::Result<()> {
+    eprintln!(
+        "warning: you retract your own import, so its cases that are not governed now can at best \
+         become so \"as stated afterwards\". A retraction by an independent colleague avoids that"
+    );
+    if !args.dry_run && io::stdin().is_terminal() && io::stderr().is_terminal() {
+        output::confirm("Retract it yourself, for good?")?;
+    }
+    Ok(())
 }
 
 impl Arguments {

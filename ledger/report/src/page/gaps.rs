@@ -86,6 +86,9 @@ pub(super) fn in_cases(selection: &Selection<'_>) -> Vec<String> {
         let cause = if selection.bundle.revision() < Revision::V3 {
             "Their records or approvals were logged later than the events, so the dates and the \
              order rest on the operator's word."
+        } else if selection.bundle.revision() >= Revision::V4 {
+            "Their records were logged late or replace retracted ones, or nobody independent \
+             supplied a review, an evaluation or a document. They rest on the operator's word."
         } else {
             "Their records were logged later than the events, or nobody independent supplied a \
              review, an evaluation or a document. They rest on the operator's word."

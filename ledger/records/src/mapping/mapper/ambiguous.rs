@@ -142,9 +142,14 @@ pub(super) fn erasable_note(field: &str, column: &str) -> String {
     if fold_name(column) == "probability" {
         options = format!("`{}` or {options}", map_option("score", column));
     }
+    let effect = if field == "category" {
+        ", which an approval by category needs"
+    } else {
+        ""
+    };
     format!(
         "column `{}` is erasable content, because its name can mean other things; {options} \
-         makes it permanent",
+         makes it permanent{effect}",
         escaped(column)
     )
 }
