@@ -136,6 +136,23 @@ class Proxy(unittest.TestCase):
         endings = [(record["status"], record["error_type"]) for record in self.recorded()]
         self.assertEqual(endings, [("incomplete", "caller_disconnected")] * 2)
 
+    def test_the_id_of_a_cut_answer_leads_to_a_proof_that_says_so(self):
+        response_id = uuid.uuid4().hex
+        event = delta("You are") | {"id": response_id}
+        self.upstream.scripts.put(lambda call: (call.send_events(event), call.stall()))
+        client = self.client().with_options(base_url=f"{self.root}/r/stored/v1")
+        with client.chat.completions.create(**self.body(stream=True)) as stream:
+            next(stream)
+        self.upstream.cancelled.get(timeout=TIMEOUT_S)
+        self.recorded()
+
+        file = self.enterContext(tempfile.TemporaryDirectory()) + "/chat.json"
+        policy = Path(os.environ["CANDOR_CONFIG"]).with_name("policy")
+        run("evidence", response_id, "--contents", "--out", file)
+        verdict = run("verify", file, f"--trust={policy}", "--require=contents", "--verbose")
+        self.assertIn("You are", verdict)
+        self.assertIn("did not finish (caller_disconnected)", verdict)
+
     def test_a_routes_key_replaces_every_credential_of_the_caller(self):
         names = ["authorization", "x-api-key", "api-key", "x-goog-api-key"]
         for path, own, extra in (

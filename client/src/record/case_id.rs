@@ -165,9 +165,9 @@ impl Client {
         Ok(search)
     }
 
-    /// Like [`Client::case_of`], and also by the ID that a provider gave its response. An erasure does not
-    /// take that, because it might mean one call or all of them.
-    async fn case_of_any(&self, id: &str) -> Result<Option<String>, Error> {
+    /// Like [`Client::case_of`], and also by an ID that the provider or the gateway gave one call. An
+    /// erasure does not take that, because it might mean that call or all of them.
+    pub(super) async fn case_of_any(&self, id: &str) -> Result<Option<String>, Error> {
         let case = self.case_of(id).await?;
         if case.is_some() || name_problem(id).is_some() {
             return Ok(case);
@@ -177,9 +177,15 @@ impl Client {
         let mut calls = self
             .find_rest(NextPage::new([by_trace(id_name(id))]))
             .await?;
-        calls.retain(|item| {
-            Record::of(&item.entry).is_some_and(|call| call.get(field::RESPONSE_ID) == Some(id))
-        });
+        let has_id = |call: Record<'_>| {
+            [
+                call.get(field::RESPONSE_ID),
+                call.get(field::PROVIDER_REQUEST_ID),
+                call.get(field::SPAN_ID),
+            ]
+            .contains(&Some(id))
+        };
+        calls.retain(|item| Record::of(&item.entry).is_some_and(has_id));
         Ok(only_case(&calls))
     }
 

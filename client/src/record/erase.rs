@@ -148,6 +148,12 @@ impl Client {
         }
 
         erasure.unchecked_roles = unchecked_roles;
+        if let ErasureTarget::Subject(Subject::Decision(id), _) = target
+            && !erasure.is_found
+        {
+            // The request is recorded, so a hint that cannot be looked up is no error.
+            erasure.case_of_call = Box::pin(self.case_of_any(id)).await.unwrap_or_default();
+        }
 
         let is_untouched = requests.is_empty() && erasure.erased.is_empty();
         match erasure.interruption {

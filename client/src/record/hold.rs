@@ -1,6 +1,6 @@
 //! Sets and lifts legal holds, and finds the erasures that a hold has blocked.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
@@ -102,7 +102,7 @@ impl Client {
             .await
     }
 
-    /// Returns the record of each hold that is in force, newest first.
+    /// Returns the first record of each hold that is in force, newest first.
     #[doc(hidden)]
     pub async fn holds(&self) -> Result<Vec<Recorded>, Error> {
         let search = crate::Search {
@@ -110,13 +110,21 @@ impl Client {
             ..crate::Search::default()
         };
         let mut records = self.find_all(&search).await?;
-        records.sort_by_key(|record| std::cmp::Reverse(record.seq()));
+        records.sort_by_key(Recorded::seq);
 
-        // A subject's latest record decides.
-        let mut subjects = BTreeSet::new();
-        records.retain(|record| subjects.insert(record.entry.subject.clone()));
-        records.retain(|record| is_hold_set(&record.entry) == Some(true));
-        Ok(records)
+        let mut standing = BTreeMap::new();
+        for record in records {
+            let subject = record.entry.subject.clone();
+            if is_hold_set(&record.entry) == Some(true) {
+                standing.entry(subject).or_insert(record);
+            } else {
+                standing.remove(&subject);
+            }
+        }
+
+        let mut holds: Vec<_> = standing.into_values().collect();
+        holds.sort_by_key(|record| std::cmp::Reverse(record.seq()));
+        Ok(holds)
     }
 
     /// Returns the warnings and waiting erasures for a `hold` record that was just sealed.

@@ -185,7 +185,7 @@ async fn show(call: ApiCall, query: CaseQuery) -> Result<Case, Problem> {
         .collect();
 
     Ok(Case {
-        subject: subject.to_string(),
+        subject: story.trail.subject.to_string(),
         on_hold: story.trail.hold().is_some(),
         summary: CaseSummary::new(&story.case(), &story.approvals()),
         judgement: story.judge(&query.approvers()).to_json(),

@@ -27,6 +27,8 @@ pub struct Erasure {
     pub unattributed_contents: usize,
     /// Whether the ledger has any entry about the target.
     pub(super) is_found: bool,
+    /// The case of the call whose ID was given in place of a case's.
+    pub(super) case_of_call: Option<String>,
     /// The requested roles that no recorded content has, although a waiting one may.
     pub(super) unchecked_roles: Vec<String>,
     /// The error that stopped it halfway.
@@ -188,6 +190,11 @@ impl Erasure {
                     "The erasure is incomplete: {cause}. Erased {erased}. Repeat it after {remedy}."
                 )
             }
+            ErasureStatus::NotFound if let Some(case) = &self.case_of_call => format!(
+                "The erasure found nothing, because this is the ID of one call. To erase its whole \
+                 case, give the ID `{}`.",
+                escaped(case)
+            ),
             ErasureStatus::NotFound => "The erasure found nothing: check that the identifier is \
                 the recorded one. Records that still wait in a journal will arrive without their \
                 contents."
