@@ -256,7 +256,7 @@ impl Client {
         }
     }
 
-    /// Hex digits can begin a fingerprint or be the id of a decision.
+    /// Hex digits can begin a fingerprint or be the id of a decision, a session or a call.
     async fn resolve_digits(&self, text: &str, digits: &str) -> Result<Subject, Error> {
         // With a tag or an ellipsis, the text can only mean a fingerprint.
         let is_bare = text.len() == digits.len();
@@ -268,9 +268,15 @@ impl Client {
                 ..
             }) if is_bare && ErrorCode::parse(&code) == Some(ErrorCode::UnknownFingerprint) => {
                 let decision = Subject::Decision(text.to_owned());
-                if !self.lifecycle(decision.clone()).await?.entries.is_empty() {
+                let own = self.lifecycle(decision.clone()).await;
+                if own.as_ref().is_ok_and(|trail| !trail.entries.is_empty())
+                    || Box::pin(self.case_of_any(text))
+                        .await
+                        .is_ok_and(|case| case.is_some())
+                {
                     return Ok(decision);
                 }
+                own?;
 
                 let message =
                     format!("no decision has the id `{text}`, and no fingerprint begins with it");

@@ -167,7 +167,7 @@ impl Client {
 
     /// Like [`Client::case_of`], and also by an ID that the provider or the gateway gave one call. An
     /// erasure does not take that, because it might mean that call or all of them.
-    pub(super) async fn case_of_any(&self, id: &str) -> Result<Option<String>, Error> {
+    pub(crate) async fn case_of_any(&self, id: &str) -> Result<Option<String>, Error> {
         let case = self.case_of(id).await?;
         if case.is_some() || name_problem(id).is_some() {
             return Ok(case);
