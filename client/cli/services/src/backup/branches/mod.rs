@@ -87,7 +87,7 @@ impl Branches {
         }
 
         let mut main = Branch::new(MAIN.to_owned(), root.branch(None, false)?);
-        if !later.is_empty() {
+        if !later.is_empty() || !deleted.is_empty() {
             for branch in later.iter_mut().chain([&mut main]) {
                 branch.problem = branch
                     .load(root)
