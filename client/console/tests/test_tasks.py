@@ -266,7 +266,7 @@ class Tasks(BrowserTest):
         self,
     ) -> None:
         self.assertEqual(TESTED_TASKS, set(TASKS))
-        self.assertIn(re.search(r"--rights (\S+)", GUIDE)[1], TASKS["Erase a person"])
+        self.assertIn(re.search(r"--for officer .* `(\S+)`", GUIDE)[1], TASKS["Erase a person"])
 
     @task(HOLD)
     def test_a_hold_is_set_on_the_page_of_its_case_and_lifted(self) -> None:
