@@ -68,6 +68,10 @@ async fn nothing_acknowledged_is_lost_when_all_nodes_are_killed_at_once_twenty_t
 
 /// INV-5: the persisted state is derived from the ledger and never contains more than it.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn a_deleted_damaged_or_stale_state_is_rebuilt_from_the_ledger() {
     let mut rng = Rng::seed_from_u64(seed());
     let mut cluster = new_cluster().await;

@@ -28,6 +28,10 @@ const KINDS: [(&str, usize); 6] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn one_changed_byte_of_any_kind_heals_on_a_follower_and_on_the_leader_under_load() {
     let cluster = new_cluster_with(VERIFIER).await;
     let client = patient_client(&cluster, 1);

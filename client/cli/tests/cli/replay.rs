@@ -50,6 +50,10 @@ fn wait_until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn a_replay_outlives_the_leader_and_every_acknowledged_request_is_in_the_ledger() {
     let setup = Setup::plain(env!("CARGO_BIN_EXE_candor"));
     let mut cluster = setup.bootstrap().await.unwrap();

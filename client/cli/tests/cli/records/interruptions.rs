@@ -100,6 +100,10 @@ async fn a_throttled_import_waits_and_goes_on_in_order_after_the_leader_is_kille
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn an_import_that_is_suspended_beyond_its_lease_repeats_nothing_that_another_added() {
     // The import may finish before the signal arrives, or its lease end before the other starts.
     // Such a run must repeat nothing either, but does not count.

@@ -106,6 +106,10 @@ async fn an_erasure_removes_every_version_or_fails_the_run_while_a_lock_forbids_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn a_backup_refers_to_archived_entries_and_copies_them_again_without_the_archive() {
     let s3 = WithBucket(Vec::new());
     let folder = tempfile::tempdir().unwrap();
