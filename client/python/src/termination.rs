@@ -127,7 +127,8 @@ fn flush(spool: &Spool, timeout: Duration) {
 /// Describes the records that a process leaves behind.
 pub(crate) fn describe_leftover(spool: &Spool) -> String {
     let backlog = spool.describe_backlog();
-    format!("{backlog}. `candor record spool drain` or the next client on this spool sends them")
+    // Programs may look for this warning, so it keeps the command's released spelling.
+    format!("{backlog}. `candor spool drain` or the next client on this spool sends them")
 }
 
 fn terminate() {
