@@ -9,7 +9,7 @@ macro_rules! alarm_codes {
         pub enum AlarmCode { $($(#[doc = $doc])+ $name,)+ }
 
         impl AlarmCode {
-            /// Every code, in alphabetical order.
+            /// Every code. New ones come last, so that the others keep their numeric values.
             pub const ALL: &[Self] = &[$(Self::$name,)+];
 
             /// Returns the code as sent on the wire, in `UPPER_SNAKE_CASE`.
@@ -66,8 +66,6 @@ alarm_codes! {
     MemberUnreachable = "MEMBER_UNREACHABLE";
     /// The node is not part of a cluster yet.
     NotInitialized = "NOT_INITIALIZED";
-    /// Entries have waited for a checkpoint for much longer than they should.
-    NotSealing = "NOT_SEALING";
     /// Nothing has been sealed yet, or since a single-node recovery.
     NoCheckpoint = "NO_CHECKPOINT";
     /// The node knows no leader.
@@ -86,6 +84,8 @@ alarm_codes! {
     TokenFilesDiffer = "TOKEN_FILES_DIFFER";
     /// An output or content is missing or damaged on the node.
     ValueDamaged = "VALUE_DAMAGED";
+    /// Entries have waited for a checkpoint for much longer than they should.
+    NotSealing = "NOT_SEALING";
 }
 
 #[cfg(test)]
