@@ -36,7 +36,8 @@ pub(crate) struct Arguments {
     /// The branch to restore, from `candor backup list`. Default: the one that was last in use.
     #[arg(long, value_name = "NAME")]
     branch: Option<String>,
-    /// Restore for practice. The copy writes nothing to the backup or to witnesses.
+    /// Restore for practice. The copy writes nothing to the backup or to witnesses. After a warning, the
+    /// exit status is 1.
     #[arg(long)]
     drill: bool,
 }
@@ -79,7 +80,14 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
         "recovery": restored.recovery,
         "warnings": warnings,
     });
-    output.print(fields, || describe(&options, &restored))
+    let status = output.print(fields, || describe(&options, &restored))?;
+
+    // After a loss, a partial ledger is the best result. A drill is there to find the damage before.
+    if options.is_drill && !warnings.is_empty() {
+        eprintln!("The drill has failed: a real restore would have the same problems.");
+        return Ok(ExitCode::FAILURE);
+    }
+    Ok(status)
 }
 
 fn describe(options: &RestoreOptions, restored: &Restored) -> String {

@@ -223,6 +223,8 @@ async fn a_missing_disk_or_file_neither_moves_the_backup_nor_restores_an_old_bra
 
     rename(&format!("backup/branch-{name}"), "away");
     assert!(fail(folder, drill).contains("whose folder is missing"));
+    let as_node = "backup restore --from backup --trust lost/policy --folder node";
+    assert!(fail(folder, as_node).contains("whose folder is missing"));
     rename("away", &format!("backup/branch-{name}"));
 
     rename("backup/branches", "away");
@@ -230,6 +232,30 @@ async fn a_missing_disk_or_file_neither_moves_the_backup_nor_restores_an_old_bra
     succeed(folder, &format!("{drill} --branch {name}"));
     succeed(folder, "record show later --config practice");
     succeed(folder, "record show meanwhile --config practice");
+}
+
+#[tokio::test]
+async fn the_doctor_waits_for_the_backup_and_a_drill_fails_on_its_damage() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let (mut server, _) = serve(folder, &["--backup", "backup"]).await;
+    wait_until(|| folder.join("backup/manifest").exists()).await;
+    succeed(folder, "record add last --field model=m");
+    assert!(
+        succeed(folder, "doctor --skip anchor,witnesses,services,disk")
+            .contains("has every record")
+    );
+    server.signal(Signal::KILL);
+    server.0.wait().unwrap();
+
+    let drill = "restore backup --key ledger/recovery.key --drill";
+    succeed(folder, &format!("{drill} intact"));
+    succeed(folder, "record show last --config intact");
+
+    for segment in fs::read_dir(folder.join("backup/tail")).unwrap() {
+        fs::write(segment.unwrap().path(), "damaged").unwrap();
+    }
+    assert!(fail(folder, &format!("{drill} damaged")).contains("The drill has failed"));
 }
 
 #[tokio::test]

@@ -8,10 +8,11 @@ use candor_services::backup::{self as stored, Location};
 use tokio::time::{Instant, sleep};
 
 use super::report::{Check, Finding, Status};
-use super::{Installation, age, backup, format_roughly};
+use super::{Installation, age, backup, format_roughly, now};
 
-/// A continuous backup has a record within seconds.
+/// The age up to which the check waits for a record. A continuous backup has it within seconds.
 const LAG_MAX: Duration = Duration::from_mins(1);
+const COPY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_WAIT: Duration = Duration::from_secs(4);
 const GUIDE: &str = "see docs/guides/restore.md";
 
@@ -96,14 +97,21 @@ impl Directory {
         );
 
         let branch = stored::own_branch(&root, &source).await?;
-        let lag = stored::oldest_missing(&branch, &source).await?.map(age);
+        let started = now();
+        let mut missing = stored::oldest_missing(&branch, &source).await?;
+        // Records from after the start are not waited for, since a ledger in use always has some.
+        while missing.is_some_and(|time| time <= started && age(time) <= LAG_MAX) {
+            sleep(COPY_POLL_INTERVAL).await;
+            missing = stored::oldest_missing(&branch, &source).await?;
+        }
+
         stored::keys::require_intact(&branch).await?;
         anyhow::ensure!(
             !self.has_recovery_key || stored::keys::are_stored(&branch).await?,
             "`{location}` lacks the keys"
         );
 
-        let Some(lag) = lag else {
+        let Some(lag) = missing.map(age) else {
             return Ok(Check::Backup.ok(format!("`{location}` has every record")));
         };
         let message = format!(

@@ -55,6 +55,7 @@ impl Branches {
             (None, Some(branch)) => branch,
             (None, None) if accepted.is_empty() => {
                 self.require_no_successor(own, policy).await?;
+                self.require_none_missing_after(own)?;
                 own
             }
             (None, None) => bail!(
@@ -100,7 +101,15 @@ impl Branches {
             );
         }
 
-        let ended = name_at(last.sealed().unwrap_or_default());
+        self.require_none_missing_after(last)?;
+
+        // A later restore has the same records, and the checkpoints of the evidence made since.
+        let continues = |branch: &&Branch| branch.continues(last);
+        Ok(self.later.iter().rfind(continues).unwrap_or(last))
+    }
+
+    fn require_none_missing_after(&self, chosen: &Branch) -> anyhow::Result<()> {
+        let ended = name_at(chosen.sealed().unwrap_or_default());
         if let Some(name) = self.deleted.iter().rfind(|name| **name > ended) {
             bail!(
                 "the ledger went on in the branch `{name}`, whose folder is missing. To restore an \
@@ -108,10 +117,7 @@ impl Branches {
                 self.choices()
             );
         }
-
-        // A later restore has the same records, and the checkpoints of the evidence made since.
-        let continues = |branch: &&Branch| branch.continues(last);
-        Ok(self.later.iter().rfind(continues).unwrap_or(last))
+        Ok(())
     }
 
     async fn require_no_successor(&self, own: &Branch, policy: &Policy) -> anyhow::Result<()> {
