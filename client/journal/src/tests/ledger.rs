@@ -18,8 +18,9 @@ use candor_node::keys::LOG_KEY_PATH;
 use candor_node::principal::{Right, Tokens, token_line};
 use candor_storage::file::{create_private_directory, create_secret};
 use tempfile::TempDir;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, block_in_place};
 
 use super::TIMEOUT;
 
@@ -197,6 +198,17 @@ impl Ledger {
 
     fn uri(&self) -> String {
         format!("http://{}", self.ports[0].local_addr().unwrap())
+    }
+}
+
+impl Drop for Ledger {
+    /// A node whose folder is deleted under it ends the whole process, with all its tests.
+    fn drop(&mut self) {
+        if let Some((stop, node)) = self.running.take() {
+            drop(stop);
+            let ended = block_in_place(|| Handle::current().block_on(node));
+            assert!(ended.is_ok() || std::thread::panicking(), "{ended:?}");
+        }
     }
 }
 

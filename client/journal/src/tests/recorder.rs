@@ -160,12 +160,11 @@ async fn each_record_is_added_once_despite_a_crash_an_outage_and_a_second_delive
     for decision in ["rejected", "unconverted"] {
         assert!(find_id(&DeadLetters::of(disk.path()), decision).is_some());
     }
-    ledger.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dead_letters_are_retried_and_erasures_reach_them_and_waiting_records() {
-    let mut ledger = Ledger::new().await;
+    let ledger = Ledger::new().await;
     let disk = Disk::new();
     let mut gateway = Gateway::open(&disk);
     let letters = DeadLetters::of(disk.path());
@@ -229,12 +228,11 @@ async fn dead_letters_are_retried_and_erasures_reach_them_and_waiting_records() 
         ledger.records("corrected").await,
         ["unfit contents original", "inference answer request"]
     );
-    ledger.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_letter_that_the_disk_refuses_is_held_and_blocks_nothing() {
-    let mut ledger = Ledger::new().await;
+    let ledger = Ledger::new().await;
     let disk = Disk::new();
     let mut gateway = Gateway::open(&disk);
     let letters = DeadLetters::of(disk.path());
@@ -273,12 +271,11 @@ async fn a_dead_letter_that_the_disk_refuses_is_held_and_blocks_nothing() {
     for decision in ["kept", "recorded", "erased"] {
         assert_eq!(ledger.records(decision).await.len(), 1, "{decision}");
     }
-    ledger.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_are_recorded_while_the_disk_is_full_and_large_contents_follow() {
-    let mut ledger = Ledger::new().await;
+    let ledger = Ledger::new().await;
     let disk = Disk::new();
     let mut gateway = Gateway::open(&disk);
     let journal = Arc::clone(&gateway.journal);
@@ -308,12 +305,11 @@ async fn calls_are_recorded_while_the_disk_is_full_and_large_contents_follow() {
         ["inference", "unfit answer request"]
     );
     assert_eq!(journal.dead_letter_count(), 0);
-    ledger.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_derived_decision_id_is_keyed_and_a_line_from_before_the_key_is_still_a_duplicate() {
-    let mut ledger = Ledger::new().await;
+    let ledger = Ledger::new().await;
     let disk = Disk::new();
     let old = TaggedDigest::sha3(sha3_256(b"old"));
     let new = TaggedDigest::sha3(sha3_256(b"new"));
@@ -339,7 +335,6 @@ async fn a_derived_decision_id_is_keyed_and_a_line_from_before_the_key_is_still_
     for (id, count) in [(old, 1), (old_keyed, 0), (new, 0), (new_keyed, 1)] {
         assert_eq!(ledger.records(&hex::encode(id.bytes)).await.len(), count);
     }
-    ledger.stop().await;
 }
 
 /// Counts attempts, and needs a barrier in each, as the gateway's resolvers do.

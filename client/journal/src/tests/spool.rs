@@ -89,7 +89,6 @@ async fn a_spool_hands_over_exactly_what_it_accepted_whatever_its_disk_does() {
     );
     assert_eq!(ledger.fields("last").await[0]["source_seq"], 6);
     block_in_place(|| drop(successor));
-    ledger.stop().await;
 }
 
 fn drain(spool: Spool) {
@@ -168,12 +167,11 @@ async fn a_lost_record_leaves_a_gap_and_a_restart_or_a_second_process_does_not()
     add(&spool, 1).unwrap();
     drain(spool);
     assert_eq!(numbers(&ledger, "d").await[0], [1]);
-    ledger.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rejected_or_repeated_record_leaves_no_gap_and_its_own_source_is_kept() {
-    let mut ledger = Ledger::new().await;
+    let ledger = Ledger::new().await;
     let disk = Disk::new();
     let spool = Spool::open(disk.path(), 1 << 20, ledger.client(), Handle::current()).unwrap();
     let mut own = record("d", 1);
@@ -203,5 +201,4 @@ async fn a_rejected_or_repeated_record_leaves_no_gap_and_its_own_source_is_kept(
         json!(["sdk", "server", "crm", 9])
     );
     assert_eq!(all.len(), 4);
-    ledger.stop().await;
 }
