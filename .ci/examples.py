@@ -97,6 +97,10 @@ def nodes_for(text: str) -> int:
     return 3 if THREE_NODES in text else 1
 
 
+def flags_for(text: str) -> list[str]:
+    return ["--store-content"] if STORED_CONTENTS in text else []
+
+
 def examples_of(page: Path, text: str) -> Iterator[Example]:
     for block in BLOCK.finditer(text):
         line = text.count("\n", 0, block.start()) + 1
@@ -190,8 +194,7 @@ def check(page: Path, programs: Path, update: bool) -> None:
     examples = list(examples_of(page, text))
     if not any(example.block["output"] is not None for example in examples):
         raise ExampleError("the page has no example with its output")
-    flags = ["--store-content"] if STORED_CONTENTS in text else []
-    outputs = run(examples, programs, nodes_for(text), *flags)
+    outputs = run(examples, programs, nodes_for(text), *flags_for(text))
     differences = []
     for example, actual in reversed(list(zip(examples, outputs, strict=True))):
         expected = example.block["output"]

@@ -1,10 +1,23 @@
 """Checks that the comparison with the last release fails on a break, and only then."""
 
 import json
+import subprocess
+import sys
 import unittest
 
 from released.compare import differences, unexcused
 from released.excuses import Excuse
+from released.suites import failures, unexcused_failures
+
+FAILING_SUITE = """
+import unittest
+class Reads(unittest.TestCase):
+    def test_count(self):
+        for count in (1, 2):
+            with self.subTest():
+                self.assertEqual(count, 40)
+unittest.main()
+"""
 
 
 def page(printed=None, **record):
@@ -42,6 +55,19 @@ class Comparison(unittest.TestCase):
         (failure,) = unexcused(lines, excuses)
         self.assertIn("income", failure)
         self.assertTrue(unexcused([], excuses))
+
+    def test_an_excused_test_must_fail_with_the_stated_message_and_no_other(self):
+        command = [sys.executable, "-c", FAILING_SUITE]
+        report = subprocess.run(command, capture_output=True, text=True, check=False).stderr
+
+        def problems(*messages):
+            name = "a.py:Reads.test_count"
+            excuses = [Excuse(name, "a test", message=message) for message in messages]
+            return unexcused_failures(failures("a.py", report), excuses)
+
+        self.assertFalse(problems("1 != 40", "2 != 40"))
+        for messages in [[], [""], ["1 != 40"], ["test_count"], ["!= 40", "timed out"]]:
+            self.assertTrue(problems(*messages), messages)
 
 
 if __name__ == "__main__":

@@ -137,10 +137,11 @@ def main() -> int:
     lines = [line for page in expected for line in differences(page, expected[page], actual[page])]
     failures = unexcused(lines, load_excuses("difference"))
     for excuse in load_excuses("example"):
-        if any(excuse.name in page["outputs"] for page in expected.values()):
+        outputs = (page.get("outputs", {}).get(excuse.name, "") for page in actual.values())
+        if any(map(excuse.matches, outputs)):
             print(f"EXCUSED {excuse.name}: {excuse.reason}")
         else:
-            failures.append(f"the excused example {excuse.name} does not exist")
+            failures.append(f"{excuse.name} is excused, but did not print `{excuse.message}`")
     for failure in failures:
         print(f"FAILED {failure}")
 

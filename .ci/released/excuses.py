@@ -13,6 +13,11 @@ class Excuse:
     name: str
     reason: str
     status: int | None = None
+    message: str = ""
+
+    def matches(self, output: str) -> bool:
+        """Returns whether a test or an example has failed for this reason, and not another."""
+        return bool(self.message.strip()) and self.message in output
 
 
 def load_excuses(table: str) -> list[Excuse]:

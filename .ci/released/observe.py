@@ -26,16 +26,17 @@ BASELINE_ATTEMPTS = 4
 
 def observe(page: Path, programs: Path, statuses: dict[str, int | None]) -> dict[str, Any]:
     """Runs one page. An example must exit as the page says, unless `statuses` names it."""
+    text = page.read_text()
     (first,) = examples.examples_of(page, FIRST_EXAMPLE)
-    *released, last = examples.examples_of(page, page.read_text() + LAST_EXAMPLE)
+    *released, last = examples.examples_of(page, text + LAST_EXAMPLE)
     names = [f"{page.name}:{example.line}" for example in released]
     for name, example in zip(names, released, strict=True):
         example.excused_status = statuses.get(name)
 
-    # The release has no cluster of one node.
-    nodes = 3 if examples.nodes_for(page.read_text()) else 0
+    nodes = examples.nodes_for(text)
+    flags = examples.flags_for(text)
     try:
-        _, *outputs, stored = examples.run([first, *released, last], programs, nodes)
+        _, *outputs, stored = examples.run([first, *released, last], programs, nodes, *flags)
     except (examples.ExampleError, subprocess.TimeoutExpired) as error:
         return {"error": str(error)}
 
