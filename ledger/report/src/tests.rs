@@ -36,7 +36,7 @@ wording, markup or judging rules:
 4. If any verdict can differ, change `FORMAT` in the console's `replica/derived.rs`.";
 
 /// The last layout that a release has produced.
-const RELEASED_LAYOUT: u32 = 3;
+const RELEASED_LAYOUT: u32 = 4;
 
 /// The code that decides the bytes of the released layouts, below `ledger/`, with the digests of
 /// [`significant_code`].
@@ -71,8 +71,6 @@ fn stored(layout: u32, name: &str) -> String {
     if layout > RELEASED_LAYOUT && std::env::var_os("UPDATE_EXPECT").is_some() {
         let mut bundle = Bundle::parse(&stored(RELEASED_LAYOUT, name)).unwrap();
         bundle.layout = layout;
-        // From layout 4 on, contents need their ciphertexts, which these reports never had.
-        bundle.unverified.contents.clear();
         let page = bundle.render().unwrap();
         fs::write(file, &page).unwrap();
         return page;
