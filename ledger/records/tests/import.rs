@@ -608,13 +608,62 @@ fn a_time_is_taken_by_a_usual_name_and_never_by_its_values_alone() {
 }
 
 #[test]
-fn short_rows_totals_and_units_are_named_and_become_no_decisions() {
+fn shifted_rows_totals_and_units_are_named_and_become_no_decisions() {
     let text = "id,prediction,name,amount\n-,label,text,EUR\na-1,Total,Anna,5\na-2,Bo,7\nGrand total:,,,12\n";
     let expected = [
         "line 2: it is a row of units, not a decision",
         "Total",
-        "line 4: the row has 3 cells, but the header has 4",
+        "line 4: the row has 3 cells, but the header has 4, and its value under `name` does not fit \
+         that column: add the missing separators",
         "line 5: it is a row of totals, not a decision",
     ];
     assert_eq!(column(text, "", "prediction"), json!(expected));
+}
+
+#[test]
+fn rows_that_omit_their_empty_last_cells_give_the_same_records_as_complete_ones() {
+    let complete = "id,model_version,prediction,amount,note\n\
+                    a-1,1.2.1,no,,\n\
+                    a-2,1.2,yes,5,called back\n\
+                    a-3,2,no,NA,\n\
+                    a-4,3,no,-1e-07,\n";
+    let short = complete.replace(",\n", "\n").replace(",\n", "\n");
+    assert_eq!(import(&short, ""), import(complete, ""));
+
+    let (_, rows) = scan(&short, &Mapping::default()).unwrap();
+    let marked: Vec<_> = rows.iter().map(|row| row.is_short).collect();
+    assert_eq!(marked, [true, false, true, true]);
+
+    let strict = column(&short, "reject_short_rows = true", "id");
+    assert_eq!(
+        strict[0],
+        "line 2: the row has 3 cells, but the header has 5"
+    );
+    assert_eq!(strict[1], "a-2");
+}
+
+#[test]
+fn a_short_row_is_rejected_if_its_values_have_shifted_or_the_file_ends_in_it() {
+    for (text, cause) in [
+        (
+            "id,age,prediction,name\na-1,no,Anna\na-2,41,no,Bo\n",
+            "`age`",
+        ),
+        (
+            "id,due,age,name\na-1,41,Anna\na-2,2024-01-05,7,Bo\n",
+            "`due`",
+        ),
+        // No row is complete.
+        ("id,age,prediction,name\na-1,no\na-2,41,no\n", "`age`"),
+        (
+            "id,score,prediction,name\na-1,no,Anna\na-2,7,no\n",
+            "`score`",
+        ),
+        ("id,prediction,name\na-1,decl", "cut off"),
+    ] {
+        let results = import(text, "").unwrap();
+        let error = results[0].as_str().unwrap_or_default();
+        assert!(error.contains(cause), "{results:?}");
+        assert!(results[1..].iter().all(Value::is_object), "{results:?}");
+    }
 }

@@ -11,10 +11,15 @@ use candor_ledger::escape::escaped;
 use candor_records::file::{Container, FILE_BYTES_MAX, Layout, Row, RowReader};
 use candor_records::{MappedRow, Mapper, Mapping};
 
+use crate::summary::LISTED_MAX;
+
 /// A file whose structure is valid, and whose column formats are known.
 pub struct Input {
     pub(crate) name: String,
     pub(crate) rows: u64,
+    /// The number of CSV rows whose last columns count as empty, and the lines of the first ones.
+    pub(crate) short_rows: u64,
+    pub(crate) short_lines: Vec<u64>,
     pub(crate) layout: Layout,
     pub(crate) mapper: Mapper,
     path: PathBuf,
@@ -38,10 +43,18 @@ impl Input {
         let mut mapper = Mapper::for_import(mapping).map_err(|error| anyhow!(error))?;
 
         let mut rows = 0;
+        let mut short_rows = 0;
+        let mut short_lines = Vec::new();
         let mut layout = Layout::default();
         reader.read(&header_finder, &mut |row, detected| {
             rows += 1;
             layout = detected;
+            if row.is_short {
+                short_rows += 1;
+                if short_lines.len() < LISTED_MAX {
+                    short_lines.push(row.line);
+                }
+            }
             if row.json.is_some() {
                 mapper.expect_json();
             }
@@ -62,6 +75,8 @@ impl Input {
         Ok(Self {
             name,
             rows,
+            short_rows,
+            short_lines,
             layout,
             mapper,
             path: path.to_owned(),

@@ -13,7 +13,7 @@ use crate::Reporter;
 use crate::input::Input;
 
 /// The rows that are listed with their problem. Any more are only counted, to bound memory.
-const LISTED_MAX: usize = 10_000;
+pub(crate) const LISTED_MAX: usize = 10_000;
 
 /// Distinct notes. A file could otherwise cause one for each row.
 const NOTES_MAX: usize = 40;
@@ -45,6 +45,8 @@ pub struct Summary {
     pub redacted: u64,
     pub rejected: RowProblems,
     pub changed: RowProblems,
+    /// CSV rows whose last columns count as empty.
+    pub short: RowProblems,
     /// Records that equal one which another value has replaced: those added again, and the others.
     returned: RowProblems,
     outdated: RowProblems,
@@ -90,6 +92,7 @@ impl Summary {
             redacted: 0,
             rejected: RowProblems::default(),
             changed: RowProblems::default(),
+            short: RowProblems::default(),
             returned: RowProblems::default(),
             outdated: RowProblems::default(),
             unmatched: UnmatchedOutcomes::default(),
@@ -108,7 +111,29 @@ impl Summary {
         for input in inputs {
             summary.add_notes(input.mapper.notes());
         }
+        summary.warn_of_short_rows(inputs);
         summary
+    }
+
+    /// Warns before any row is added, however many notes there are.
+    fn warn_of_short_rows(&mut self, inputs: &[Input]) {
+        for (file, input) in inputs.iter().enumerate() {
+            for &line in &input.short_lines {
+                self.short
+                    .add(Position { file, line }, "too few cells".to_owned());
+            }
+        }
+        self.short.count = inputs.iter().map(|input| input.short_rows).sum();
+
+        if let Some(rows) = self.name_rows(&self.short) {
+            let warning = format!(
+                "the last columns count as empty in {rows}; if an earlier cell is missing, values \
+                 land in the wrong fields, which may be permanent; `--reject-short-rows` rejects \
+                 such rows"
+            );
+            self.reporter.notice(&format!("warning: {warning}"));
+            self.notes.insert(warning);
+        }
     }
 
     /// Leaves the time so far out of the rate.

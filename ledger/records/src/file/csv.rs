@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, Read};
 
-use super::table::{HEADER_WITHIN, Table, clean, find_header};
+use super::table::{HEADER_WITHIN, IfShort, Table, clean, find_header};
 use super::{Layout, ROW_BYTES_MAX, Sink, invalid, row_too_long};
 use crate::mapping::Mapper;
 
@@ -37,6 +37,12 @@ pub(super) fn read(
         is_array: false,
     };
 
+    let first_rows = reader(head.as_bytes(), separator)
+        .into_records()
+        .skip(header_index + 1)
+        .map_while(Result::ok)
+        .map(|record| cells(&record));
+
     let mut reader = reader(QuoteCheck::new(text, separator), separator);
     let mut record = csv::StringRecord::new();
     for _ in 0..=header_index {
@@ -44,10 +50,20 @@ pub(super) fn read(
     }
 
     let mut table = Table::new(cells(&record));
+    table.learn_types(first_rows);
+
     while reader.read_record(&mut record).map_err(into_io)? {
         let check = reader.get_mut();
         let line = check.next_row_line(header_index + 1);
-        if let Some(row) = table.row(line, cells(&record), false)
+        let if_short = if mapper.mapping().reject_short_rows == Some(true) {
+            IfShort::Reject
+        } else if check.is_cut {
+            IfShort::RejectAsCut
+        } else {
+            IfShort::CheckTypes
+        };
+
+        if let Some(row) = table.row(line, cells(&record), if_short)
             && sink(row, layout).is_break()
         {
             break;
@@ -91,6 +107,8 @@ struct QuoteCheck<R> {
     /// numbers are wrong after empty lines and with CR line ends.
     row_lines: std::collections::VecDeque<u64>,
     skipped_header_rows: usize,
+    /// The text has ended, without a line break.
+    is_cut: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -113,6 +131,7 @@ impl<R> QuoteCheck<R> {
             row_len: 0,
             row_lines: std::collections::VecDeque::new(),
             skipped_header_rows: 0,
+            is_cut: false,
         }
     }
 
@@ -183,6 +202,7 @@ impl<R: Read> Read for QuoteCheck<R> {
             return Err(self.unclosed_quote_error());
         }
 
+        self.is_cut = len == 0 && self.row_len > 0;
         for byte in buffer.iter().take(len) {
             self.push(*byte)?;
         }

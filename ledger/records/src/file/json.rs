@@ -54,6 +54,7 @@ pub(super) fn parse_row(line: u64, text: &str) -> Row {
         line,
         columns: value.and_then(columns),
         json: Some(text.to_owned()),
+        is_short: false,
         item_json: None,
         as_typed: crate::json::parse_as_typed(text).and_then(|value| columns(value).ok()),
     }

@@ -14,6 +14,7 @@ use crate::json::Exact;
 use crate::mapping::{Columns, MappedRow, Mapper, resolve, resolve_exact};
 
 mod annotations;
+mod column_types;
 mod columns;
 mod csv;
 mod decode;
@@ -48,6 +49,10 @@ pub struct Row {
     pub json: Option<String>,
     /// The values for [`Mapper::map_as_typed`], if the row is JSON with a number such as `3.10`.
     pub as_typed: Option<Columns>,
+    /// Whether a valid CSV row has fewer cells than its header, so that its last columns count as
+    /// empty.
+    #[doc(hidden)]
+    pub is_short: bool,
     /// The row's text, if it is an item of a list in a larger object.
     item_json: Option<String>,
 }
@@ -230,6 +235,7 @@ fn unwrap_rows(mapper: &Mapper, row: Row, layout: Layout, sink: &mut Sink<'_>) -
                 line: row.line,
                 columns: json::columns(item),
                 json: None,
+                is_short: false,
                 item_json: given.next().map(|item| item.to_string()),
                 as_typed: as_typed.next().and_then(|item| json::columns(item).ok()),
             },

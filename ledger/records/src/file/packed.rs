@@ -19,6 +19,7 @@ impl PackedRow {
             writer
                 .option(row.columns.as_ref().ok(), write_columns)
                 .option(row.as_typed.as_ref(), write_columns)
+                .flag(row.is_short)
                 .option(row.item_json.as_deref(), Writer::text);
         }
         Self(writer.finish())
@@ -38,6 +39,7 @@ impl PackedRow {
             columns: columns.ok_or_else(|| "the row is invalid".to_owned()),
             json: None,
             as_typed: reader.option(read_columns).ok()?,
+            is_short: reader.flag().ok()?,
             item_json: reader.option(Reader::text).ok()?,
         })
     }

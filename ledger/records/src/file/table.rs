@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::Row;
 use super::annotations::{is_totals, is_units};
+use super::column_types::ColumnTypes;
 use crate::mapping::{Columns, Mapper};
 
 /// Title rows can stand above the header. It is looked for in this many rows.
@@ -65,9 +66,22 @@ pub(super) fn clean(cell: &str) -> String {
     formula.unwrap_or(cell).to_owned()
 }
 
+/// What becomes of a row with fewer cells than the header.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfShort {
+    /// A worksheet gives each cell its column, so the row lacks only its end.
+    Accept,
+    /// In CSV, any cell may be the missing one.
+    CheckTypes,
+    Reject,
+    /// The text ends in this row, perhaps in the middle of a value.
+    RejectAsCut,
+}
+
 /// The current header.
 pub(super) struct Table {
     header: Vec<String>,
+    types: ColumnTypes,
     /// Whether the next row is the first below the header.
     is_first: bool,
     /// Whether the first cell of the last row of data had a digit.
@@ -77,33 +91,42 @@ pub(super) struct Table {
 impl Table {
     pub(super) fn new(header: Vec<String>) -> Self {
         Self {
+            types: ColumnTypes::new(&header),
             header,
             is_first: true,
             is_below_digits: false,
         }
     }
 
-    /// Returns `None` for an empty row or a repeated header. `has_positions` says that the format
-    /// gives each cell its column, so that a short row lacks only its end.
-    pub(super) fn row(
-        &mut self,
-        line: u64,
-        cells: Vec<String>,
-        has_positions: bool,
-    ) -> Option<Row> {
+    /// Looks ahead at the first rows, so that a short one is also compared with those below it.
+    pub(super) fn learn_types(&mut self, rows: impl Iterator<Item = Vec<String>>) {
+        let mut ahead = Self::new(self.header.clone());
+        for cells in rows.take_while(|cells| !self.is_header(cells)) {
+            ahead.row(0, cells, IfShort::CheckTypes);
+        }
+        self.types = ahead.types;
+    }
+
+    /// Returns `None` for an empty row or a repeated header.
+    pub(super) fn row(&mut self, line: u64, cells: Vec<String>, if_short: IfShort) -> Option<Row> {
         if cells.iter().all(String::is_empty) {
             return None;
         }
         if self.is_header(&cells) {
             // Concatenated exports repeat the header, and may order their columns differently.
-            self.header = cells
+            let header: Vec<_> = cells
                 .iter()
                 .map(|cell| cell.trim_matches('"').to_owned())
                 .collect();
+            if header != self.header {
+                self.types = ColumnTypes::new(&header);
+                self.header = header;
+            }
             self.is_first = true;
             return None;
         }
 
+        let is_short = if_short == IfShort::CheckTypes && self.types.missing(&cells) > 0;
         let columns = if std::mem::take(&mut self.is_first) && is_units(&cells) {
             Err("it is a row of units, not a decision".to_owned())
         } else if is_totals(&cells, self.is_below_digits) {
@@ -112,10 +135,12 @@ impl Table {
             self.is_below_digits = cells
                 .first()
                 .is_some_and(|cell| cell.contains(char::is_numeric));
-            self.name_cells(cells, has_positions)
+            self.check_length(&cells, if_short)
+                .map(|()| self.name_cells(cells))
         };
         Some(Row {
             line,
+            is_short: is_short && columns.is_ok(),
             columns,
             json: None,
             as_typed: None,
@@ -139,20 +164,48 @@ impl Table {
         2 * names > sample.len().min(self.header.len())
     }
 
-    fn name_cells(&self, cells: Vec<String>, has_positions: bool) -> Result<Columns, String> {
+    /// Fails if the cells cannot be matched with the header's names.
+    fn check_length(&mut self, cells: &[String], if_short: IfShort) -> Result<(), String> {
         let len = cells.len();
         let expected = self.header.len();
-        let has_extra = cells.iter().skip(expected).any(|cell| !cell.is_empty());
+        let mismatch = || format!("the row has {len} cells, but the header has {expected}");
 
-        // Any cell may be the missing one, and the later values would then land in the wrong fields.
-        let is_short = self.header.iter().skip(len).any(|name| !name.is_empty());
-        let is_truncated = is_short && (!has_positions || (len == 1 && expected > 2));
-        if has_extra || is_truncated {
-            return Err(format!(
-                "the row has {len} cells, but the header has {expected}"
-            ));
+        let is_short = self.types.missing(cells) > 0;
+        let has_extra = cells.iter().skip(expected).any(|cell| !cell.is_empty());
+        let is_remark = is_short && len == 1 && expected > 2;
+        if has_extra || is_remark {
+            return Err(mismatch());
         }
 
+        if if_short == IfShort::CheckTypes {
+            self.types.observe(cells);
+        }
+        if !is_short {
+            return Ok(());
+        }
+
+        match if_short {
+            IfShort::Accept => Ok(()),
+            IfShort::Reject => Err(mismatch()),
+            IfShort::RejectAsCut => Err(format!(
+                "{}, and the file may be cut off: if the row is complete, end it with a line break",
+                mismatch()
+            )),
+            IfShort::CheckTypes => {
+                let shifted = self.types.find_shifted(cells);
+                match shifted.and_then(|index| self.header.get(index)) {
+                    None => Ok(()),
+                    Some(name) => Err(format!(
+                        "{}, and its value under `{name}` does not fit that column: add the \
+                         missing separators",
+                        mismatch()
+                    )),
+                }
+            }
+        }
+    }
+
+    fn name_cells(&self, cells: Vec<String>) -> Columns {
         let named =
             self.header
                 .iter()
@@ -172,7 +225,7 @@ impl Table {
                     };
                     Some((name, Value::String(cell)))
                 });
-        Ok(named.collect())
+        named.collect()
     }
 
     fn has_id_column(&self) -> bool {

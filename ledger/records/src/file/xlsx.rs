@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use calamine::{DataRef, Reader as _, SheetVisible, Xlsx};
 
-use super::table::{HEADER_WITHIN, Table, clean, find_header};
+use super::table::{HEADER_WITHIN, IfShort, Table, clean, find_header};
 use super::{
     FILE_BYTES_MAX, Layout, ROW_BYTES_MAX, RunLimit, Sink, check_size, invalid, row_too_long,
 };
@@ -70,8 +70,7 @@ pub(super) fn read(file: &File, mapper: &Mapper, sink: &mut Sink<'_>) -> io::Res
         if index <= header_index + 1 {
             return ControlFlow::Continue(());
         }
-        // Unlike a text file, a worksheet cannot end in the middle of a row.
-        match table.row(line, cells, true) {
+        match table.row(line, cells, IfShort::Accept) {
             Some(row) => sink(row, Layout::default()),
             None => ControlFlow::Continue(()),
         }

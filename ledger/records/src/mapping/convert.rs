@@ -35,13 +35,15 @@ pub(crate) struct Converted {
 
 pub(crate) fn is_missing(field_type: Option<&FieldType>, value: &Value) -> bool {
     match value {
-        Value::String(text) => {
-            let is_label = matches!(field_type, Some(FieldType::Label | FieldType::Name));
-            MISSING.contains(&text.trim())
-                || (!is_label && MISSING_UNLESS_LABEL.contains(&text.trim()))
-        }
+        Value::String(text) => is_missing_text(field_type, text),
         _ => value.is_null(),
     }
+}
+
+pub(crate) fn is_missing_text(field_type: Option<&FieldType>, text: &str) -> bool {
+    let text = text.trim();
+    let is_label = matches!(field_type, Some(FieldType::Label | FieldType::Name));
+    MISSING.contains(&text) || (!is_label && MISSING_UNLESS_LABEL.contains(&text))
 }
 
 /// Converts a value. The error continues a sentence that begins with the value.

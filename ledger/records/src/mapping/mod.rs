@@ -21,4 +21,7 @@ pub use record::{MappedRecord, MappedRow, Source};
 pub type Columns = Vec<(String, serde_json::Value)>;
 
 #[cfg(feature = "files")]
-pub(crate) use path::{resolve, resolve_exact};
+pub(crate) use {
+    convert::is_missing_text,
+    path::{resolve, resolve_exact},
+};

@@ -48,6 +48,9 @@ pub struct Mapping {
     pub id_prefix: Option<String>,
     /// Whether a row's number is its decision id. It needs `id_prefix`. Default: `false`.
     pub generate_ids: Option<bool>,
+    /// Whether every CSV row with fewer cells than its header is invalid. Default: `false`.
+    #[doc(hidden)]
+    pub reject_short_rows: Option<bool>,
     /// Fields that the file does not have, whatever its columns are called.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub without: Vec<String>,
@@ -134,6 +137,7 @@ impl Mapping {
             rows: self.rows.or(base.rows),
             id_prefix: self.id_prefix.or(base.id_prefix),
             generate_ids: self.generate_ids.or(base.generate_ids),
+            reject_short_rows: self.reject_short_rows.or(base.reject_short_rows),
             without: [base.without, self.without].concat(),
             permanent: [base.permanent, self.permanent].concat(),
             ignore: [base.ignore, self.ignore].concat(),

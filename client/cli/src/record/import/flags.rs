@@ -50,6 +50,10 @@ pub(super) struct MappingFlags {
     /// Skip rows in which this column has another value. Repeatable.
     #[arg(long, value_name = "COLUMN=VALUE", value_parser = parse_pair)]
     only: Vec<(String, String)>,
+    /// Reject every CSV row with fewer cells than the header. Default: its last columns count as
+    /// empty, with a warning.
+    #[arg(long)]
+    reject_short_rows: bool,
     /// Time zone of timestamps without an offset, such as `Europe/Berlin` or `+05:30`. Default: UTC.
     #[arg(long, value_name = "ZONE", allow_hyphen_values = true)]
     timezone: Option<String>,
@@ -115,6 +119,9 @@ impl MappingFlags {
         flags.permanent.clone_from(&self.permanent);
         flags.ignore.clone_from(&self.ignore);
         flags.only = group_by_key(&self.only);
+        if self.reject_short_rows {
+            flags.reject_short_rows = Some(true);
+        }
         flags.timezone.clone_from(&self.timezone);
         flags.dates = self.dates.map(|order| match order {
             DateOrderFlag::DayFirst => DateOrder::DayFirst,

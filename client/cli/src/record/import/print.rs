@@ -138,6 +138,8 @@ fn print(
         ("refused", problems_json(summary, &summary.rejected)),
         ("changed_count", json!(summary.changed.count)),
         ("changed", problems_json(summary, &summary.changed)),
+        ("short_count", json!(summary.short.count)),
+        ("short", problems_json(summary, &summary.short)),
         ("questions", questions.collect()),
         ("notes", json!(summary.notes)),
     ];

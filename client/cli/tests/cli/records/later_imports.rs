@@ -206,3 +206,23 @@ async fn a_value_that_returns_in_a_later_export_is_news_and_an_old_export_is_not
         assert_contains(&text, &[count, note]);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn short_rows_are_imported_with_a_warning_unless_the_option_rejects_them() {
+    let cluster = cluster().await;
+    let root = cluster.root();
+    let rows = "id,timestamp,model,prediction,note\n\
+                1,2024-01-05,cards,yes\n\
+                2,2024-01-05,cards,no,called back\n";
+    fs::write(root.join("a.csv"), rows).unwrap();
+    let warning = "warning: the last columns count as empty in line 2 ";
+
+    let preview = run(root, "record import a.csv --dry-run");
+    assert_contains(&preview, &[warning, "2 valid records"]);
+
+    let strict = run_failing(root, "record import a.csv --reject-short-rows");
+    assert_contains(&strict, &["line 2: the row has 4 cells", "1 added"]);
+
+    let imported = run(root, "record import a.csv");
+    assert_contains(&imported, &[warning, "1 added, 1 already present"]);
+}
