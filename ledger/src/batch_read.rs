@@ -10,6 +10,7 @@ use candor_verify::canonical::Value;
 use candor_verify::entry::{Body, Entry, Subject};
 use candor_verify::ids::{RequestId, Seq};
 
+use crate::contents::is_export;
 use crate::rules::{AddRecord, Operation};
 
 /// The most records that one request names.
@@ -87,4 +88,14 @@ pub fn positions(entry: &Entry) -> Vec<Seq> {
         positions.push(Seq(position));
     }
     positions
+}
+
+/// Returns the word for the read that an entry records: `viewed`, `exported` or `searched`.
+pub fn how(entry: &Entry) -> Option<&'static str> {
+    match &entry.body {
+        Body::RecordRead(_) if is_export(entry) => Some("exported"),
+        Body::RecordRead(_) => Some("viewed"),
+        _ if positions(entry).is_empty() => None,
+        _ => Some("searched"),
+    }
 }

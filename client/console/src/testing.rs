@@ -10,7 +10,7 @@ use candor_client::Client;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Content, RulesChange};
 use candor_ledger::expiry::Forgotten;
-use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::ids::{RequestId, Seq, TreeSize};
 use candor_ledger::rules::{
     AddRecord, Admin, Change, EraseValue, Item, Operation, Outcome, RULES_V2, Request, Stamp,
     decide_with, log,
@@ -156,11 +156,23 @@ impl Ledger {
     }
 
     pub(crate) fn request(&self, tenant: &str, actor: &str, operation: Operation) {
+        self.marked_request(tenant, actor, operation, |id| id);
+    }
+
+    /// Like [`Self::request`]. `mark` can make its ID that of a view or an export.
+    pub(crate) fn marked_request(
+        &self,
+        tenant: &str,
+        actor: &str,
+        operation: Operation,
+        mark: fn(RequestId) -> RequestId,
+    ) {
         let mut cluster = lock(&self.cluster);
+        let id = request_id(cluster.now.as_millis(), cluster.size().try_into().unwrap());
         let request = Request {
             tenant: tenant.to_owned(),
             actor: actor.to_owned(),
-            request_id: request_id(cluster.now.as_millis(), cluster.size().try_into().unwrap()),
+            request_id: mark(id),
             operation,
         };
 

@@ -357,6 +357,8 @@ class Verdicts(TenantTest):
         while (count := self.rows("sql", reads)[0]["n"]) < 1 and time.monotonic() < until:
             time.sleep(0.2)
         self.assertEqual(count, 1)
+        by_record = "SELECT COUNT(*) AS n FROM record_reads WHERE decision LIKE 'p%'"
+        self.assertEqual(self.rows("sql", by_record), [{"n": 20}])
         # The files have every entry up to the newest once, and no attribute.
         stored = f"""SELECT COUNT(*) - MAX(seq), COUNT(*) FILTER (line LIKE '%Jedi%'),
             COUNT(*) FILTER ({is_read} AND tenant = '{self.tenant}')

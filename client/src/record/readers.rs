@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use candor_ledger::contents::is_export;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::time::Micros;
 use candor_ledger::{batch_read, search_names};
@@ -33,7 +32,10 @@ impl Client {
     #[doc(hidden)]
     pub async fn readers(&self, trail: &AuditTrail) -> Result<Vec<Reader>, Error> {
         let mut readers = BTreeMap::new();
-        let mut add = |entry: &Entry, how| {
+        let mut add = |entry: &Entry| {
+            let Some(how) = batch_read::how(entry) else {
+                return;
+            };
             let last = readers
                 .entry((entry.actor.clone(), how))
                 .or_insert(entry.time);
@@ -44,8 +46,7 @@ impl Client {
         for event in &trail.entries {
             let entry = &event.entry;
             match &entry.body {
-                Body::RecordRead(_) if is_export(entry) => add(entry, "exported"),
-                Body::RecordRead(_) => add(entry, "viewed"),
+                Body::RecordRead(_) => add(entry),
                 Body::RecordAdd(record) if !record.content.is_empty() => {
                     records.insert(entry.seq);
                 }
@@ -72,7 +73,7 @@ impl Client {
                 .iter()
                 .any(|seq| records.contains(seq))
             {
-                add(&search.entry, "searched");
+                add(&search.entry);
             }
         }
 

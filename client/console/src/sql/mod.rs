@@ -28,6 +28,7 @@ pub(crate) mod output;
 pub(crate) mod persons;
 mod planner;
 mod predicates;
+mod reads;
 #[cfg(test)]
 mod reference;
 mod results;
@@ -97,6 +98,7 @@ pub(crate) struct Tables {
     reviews_loaded: OnceCell<()>,
     unapproved_loaded: OnceCell<()>,
     expired_loaded: OnceCell<()>,
+    reads_loaded: OnceCell<()>,
     context: SessionContext,
     limits: Limits,
     permits: Arc<Semaphore>,
@@ -218,6 +220,7 @@ impl Engine {
             reviews_loaded: OnceCell::new(),
             unapproved_loaded: OnceCell::new(),
             expired_loaded: OnceCell::new(),
+            reads_loaded: OnceCell::new(),
             context,
             limits: self.limits,
             permits: Arc::clone(&self.permits),

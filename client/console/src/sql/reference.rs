@@ -23,6 +23,7 @@ tenant, unless you pass `--all-tenants`.
 | `case_reviews` | One per [review](#results-of-cases), including those that only a decision states. |
 | `required_reviews` | One per decision or call that [needs a review](#results-of-cases), by its mandate or its own `review_required`. |
 | `unapproved_uses` | One per decision or call [without an approval in force](#results-of-cases). |
+| `record_reads` | One per access and [record whose contents it read](#reads). |
 | `ledger` | All entries of the tenant. In the queries of a report, `entries` and every view except `lifecycle` are restricted to the report's cases, and `ledger` is not. |
 | `verdicts` | Only in a report: the number of `cases` for each `question` and `answer` of the [judgement](../guides/mandates.md#the-five-questions). An answer is `yes`, `as_stated`, `not_evidenced` or `no`. |
 | `interventions` | Only in a report: the `seq` of each review that [counts as a human intervention](../guides/reports.md#what-the-law-tables-count). |
@@ -60,6 +61,23 @@ These tables have the results that a case's page shows, without retracted record
 | `unapproved_uses` | `seq` | The decision or call. |
 | | `is_stated` | It was approved only as stated afterwards. |
 | | `answering_version` | The [version that answered](../guides/mandates.md#which-model-answered), if it is not the record's `model_version`. |
+
+## Reads
+
+One entry can record that the contents of many records were read. `record_reads` has a row for each of those records, except those that were erased before. It is not in the Parquet files, nor in `SHOW TABLES`.
+
+```sql
+SELECT time, actor, how FROM record_reads WHERE decision = 'loan-17' ORDER BY seq
+```
+
+| Column | Description |
+| --- | --- |
+| `seq`, `time`, `tenant`, `actor` | The entry that records the access, and the reader. |
+| `how` | `viewed`, `exported` or `searched`. An analysis of contents counts as a search. |
+| `record_seq` | The record that was read. |
+| `subject`, `decision`, `kind` | Those of that record. Null if it has expired or was pruned. |
+
+A search lists its records exactly. A view or an export of a case does not, so it counts for every record that it may have shown. An export also counts as a view. A program that reads single contents makes an access for each, and for the record's key: use `COUNT(DISTINCT record_seq)` to count records.
 
 ## Saved queries
 

@@ -1,4 +1,4 @@
-//! The tables that are computed on demand: the stored results of the cases, and expired numbers.
+//! The tables that are computed on demand: the stored results of the cases, expired numbers and reads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,14 +8,16 @@ use datafusion::arrow::array::{
     ArrayRef, AsArray as _, BooleanArray, Int64Array, RecordBatch, StringArray, UInt64Array,
 };
 use datafusion::common::JoinType;
+use datafusion::prelude::DataFrame;
 use tokio::task::block_in_place;
 
-use super::{SCOPE_TABLE, Tables};
+use super::{SCOPE_TABLE, Tables, reads};
 use crate::governance::{RequiredReview, ResultChange, StoredReview, Summaries, UnapprovedUse};
 use crate::numbering::Numbering;
 use crate::replica::rows::times;
 
 const EXPIRED: &str = "expired_numbers";
+const READS: &str = "record_reads";
 const REVIEWS: &str = "case_reviews";
 const REQUIRED: &str = "required_reviews";
 const UNAPPROVED: &str = "unapproved_uses";
@@ -40,6 +42,11 @@ impl Tables {
         if sql.contains(UNAPPROVED) {
             self.unapproved_loaded
                 .get_or_try_init(|| Box::pin(self.load_unapproved()))
+                .await?;
+        }
+        if sql.contains(READS) {
+            self.reads_loaded
+                .get_or_try_init(|| Box::pin(self.load_reads()))
                 .await?;
         }
         if sql.contains(EXPIRED) {
@@ -82,6 +89,14 @@ impl Tables {
             .await
     }
 
+    async fn load_reads(&self) -> anyhow::Result<()> {
+        for function in reads::functions() {
+            self.context.register_udf(function);
+        }
+        let view = self.context.sql(reads::VIEW).await?;
+        self.register_view_in_scope(READS, view, "record_seq").await
+    }
+
     fn load_expired(&self) -> anyhow::Result<()> {
         let expired = Numbering::expired_by_source(&self.snapshot)?;
         let sources: ArrayRef = Arc::new(StringArray::from_iter_values(expired.keys()));
@@ -109,10 +124,20 @@ impl Tables {
 
     /// Registers a table, without the rows that are outside a report's scope.
     async fn register_in_scope(&self, name: &str, rows: RecordBatch) -> anyhow::Result<()> {
-        let mut table = self.context.read_batch(rows)?;
+        let table = self.context.read_batch(rows)?;
+        self.register_view_in_scope(name, table, "seq").await
+    }
+
+    /// Like [`Self::register_in_scope`]. The column `seq` has the entry that must be in the scope.
+    async fn register_view_in_scope(
+        &self,
+        name: &str,
+        mut table: DataFrame,
+        seq: &str,
+    ) -> anyhow::Result<()> {
         if self.context.table_exist(SCOPE_TABLE)? {
             let scope = self.context.table(SCOPE_TABLE).await?;
-            table = table.join(scope, JoinType::LeftSemi, &["seq"], &["seq"], None)?;
+            table = table.join(scope, JoinType::LeftSemi, &[seq], &["seq"], None)?;
         }
         self.context.register_table(name, table.into_view())?;
         Ok(())

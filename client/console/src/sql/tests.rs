@@ -3,6 +3,13 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use candor_ledger::batch_read::{self, view_request_id};
+use candor_ledger::contents::export_request_id;
+use candor_ledger::digest::sha3_256;
+use candor_ledger::entry::Subject;
+use candor_ledger::ids::Seq;
+use candor_ledger::rules::{Operation, ReadContent};
+use candor_test_support::mock::TENANT;
 use serde_json::json;
 
 use super::window::{Source, Window};
@@ -283,5 +290,56 @@ fn recorded_and_typed_text_is_never_sql_a_pattern_or_a_formula() {
                 (expected, Some(total))
             );
         }
+    });
+}
+
+#[test]
+fn each_access_has_a_row_for_every_record_that_it_covers() {
+    with_ledger(async |ledger| {
+        // Each content is the position of its record.
+        let records = json!([
+            {"content": "3"},
+            {"id": "b", "content": "4"},
+            {"kind": "outcome"},
+            {"tenant": "other", "content": "6"},
+            {"content": "7"},
+            {"content": "8"},
+        ]);
+        ledger.add_all(&json!({"id": "a"}), &records);
+        let read = |seq: u64| {
+            Operation::ReadContent(Box::new(ReadContent {
+                subject: Subject::Decision("a".to_owned()),
+                seq: Seq(seq),
+                role: "key".to_owned(),
+                digest: sha3_256(seq.to_string().as_bytes()),
+            }))
+        };
+        let search = |seqs: [u64; 2]| batch_read::operation(&seqs.map(Seq).into(), 2);
+
+        ledger.request(TENANT, "single", read(7));
+        ledger.marked_request(TENANT, "view", read(7), view_request_id);
+        ledger.marked_request(TENANT, "export", read(3), export_request_id);
+        ledger.request("other", "stranger", search([3, 6]));
+        ledger.fill_segment();
+        ledger.request(TENANT, "search", search([4, 8]));
+        ledger.erase("a", "3");
+        ledger.marked_request(TENANT, "later", read(7), view_request_id);
+
+        let replica = ledger.replica().await;
+        let tables = tables(&replica).await;
+        let sql = "SELECT * FROM record_reads ORDER BY seq, record_seq";
+        let result = tables.query(sql, Vec::new(), None).await.unwrap();
+        let expected = [
+            "single,viewed,a,7",
+            "view,viewed,a,3",
+            "view,viewed,a,7",
+            "export,exported,a,3",
+            "export,exported,a,7",
+            "export,exported,a,8",
+            "search,searched,b,4",
+            "search,searched,a,8",
+            "later,viewed,a,7",
+        ];
+        assert_eq!(rows(&result, "actor,how,decision,record_seq"), expected);
     });
 }
