@@ -127,6 +127,20 @@ async fn a_crash_at_any_step_of_compression_loses_nothing_and_ends_with_the_same
 }
 
 #[test]
+fn a_compressed_file_of_release_0_4_opens_and_needs_no_repair() {
+    // That release wrote it from `long_entries`, in four blocks. Never write it again.
+    let released = include_bytes!("compressed-0.4.0.jsonl.gz");
+    let file = names::compressed(8);
+    let disk = compressed_ledger();
+    disk.write_durable(&file, released, MODE_PUBLIC).unwrap();
+
+    let opened = open(&disk);
+    assert!(unreadable(&opened).is_empty());
+    assert!(verify(&opened).is_empty());
+    assert_eq!(disk.read(&file).unwrap().unwrap(), released);
+}
+
+#[test]
 fn other_programs_read_the_same_lines_from_a_compressed_file() {
     let dir = tempfile::tempdir().unwrap();
     let disk = RealDisk::open(dir.path()).unwrap();
