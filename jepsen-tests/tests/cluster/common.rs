@@ -1,9 +1,10 @@
 //! Shared helpers: three-node clusters, clients with long timeouts, and numbered results.
 #![allow(clippy::unwrap_used, reason = "test")]
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use candor_client::{Client, FingerprintFields};
+use candor_client::{Client, FingerprintFields, SetItem};
 use candor_jepsen::harness::{Cluster, Setup, WAIT_TIMEOUT};
 use candor_jepsen::workload::{self, TTL};
 
@@ -15,9 +16,23 @@ pub(crate) async fn new_cluster() -> Cluster {
     Setup::new(PROGRAM).bootstrap().await.unwrap()
 }
 
+/// Starts and initializes three nodes whose leader does not fail.
+pub(crate) async fn steady_cluster() -> Cluster {
+    Setup::new(PROGRAM)
+        .without_failover()
+        .bootstrap()
+        .await
+        .unwrap()
+}
+
 /// Starts and initializes one node, for tests to which replication adds nothing.
 pub(crate) async fn single_node() -> Cluster {
-    Setup::new(PROGRAM).nodes(1).bootstrap().await.unwrap()
+    Setup::new(PROGRAM)
+        .nodes(1)
+        .without_failover()
+        .bootstrap()
+        .await
+        .unwrap()
 }
 
 /// Starts and initializes three nodes with additional configuration.
@@ -57,6 +72,14 @@ pub(crate) async fn set(client: &Client, number: u32) {
     let output = output(number);
     let set = client.set_attested(&fields, output, TTL).await;
     set.unwrap();
+}
+
+/// Sets many results under one seal.
+pub(crate) async fn set_all(client: &Client, numbers: Range<u32>) {
+    let items = numbers.map(|number| SetItem::new(&fields(number), output(number), TTL).unwrap());
+    for set in client.set_batch(items.collect(), None, None).await.unwrap() {
+        set.unwrap();
+    }
 }
 
 /// Gets a result and asserts that it has the expected output.

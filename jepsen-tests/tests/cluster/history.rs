@@ -119,7 +119,9 @@ async fn refuses_what_it_cannot_know(cluster: &Cluster, subject: &Subject, past:
 
 #[tokio::test]
 async fn every_past_state_of_a_result_is_reported_and_proved_by_later_events() {
-    let setup = Setup::new(env!("CARGO_BIN_EXE_candor-jepsen")).nodes(1);
+    let setup = Setup::new(env!("CARGO_BIN_EXE_candor-jepsen"))
+        .nodes(1)
+        .without_failover();
     let cluster = setup.bootstrap().await.unwrap();
     let client = cluster.client("service-a").unwrap();
     let about = fields("asked");

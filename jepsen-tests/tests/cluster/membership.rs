@@ -13,16 +13,14 @@ use candor_ledger::entry::{Body, MemberChange};
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::Outcome;
 
-use super::common::{fields, follower, get, new_cluster, patient_client, set};
+use super::common::{fields, follower, get, new_cluster, patient_client, set, set_all};
 use super::range::{replay, source};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_node_votes_and_cosigns_and_a_removed_one_no_longer_counts() {
     let mut cluster = new_cluster().await;
     let client = patient_client(&cluster, 1);
-    for number in 0..5 {
-        set(&client, number).await;
-    }
+    set_all(&client, 0..5).await;
 
     let joined = cluster.create_node().unwrap();
     cluster.start(joined).await.unwrap();
@@ -283,10 +281,7 @@ async fn a_wiped_cloned_or_rolled_back_node_is_refused_under_its_old_id() {
     cluster.stop(victim).await.unwrap();
     directories::copy(&folder, &old).unwrap();
     cluster.start(victim).await.unwrap();
-    for number in 1..5 {
-        set(&client, number).await;
-    }
-
+    set_all(&client, 1..5).await;
     cluster.settle().await.unwrap();
 
     // A member that has not met the original since that start would accept the copy.

@@ -65,7 +65,9 @@ pub(crate) async fn replay(source: &Source, policy: &Policy) -> (Outcome, TreeSi
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_auditor_sees_the_entries_it_may_read_without_gaps() {
-    let setup = Setup::new(env!("CARGO_BIN_EXE_candor-jepsen")).nodes(1);
+    let setup = Setup::new(env!("CARGO_BIN_EXE_candor-jepsen"))
+        .nodes(1)
+        .without_failover();
     let mut cluster = setup
         .principal("acme", "reader", &[Right::Read])
         .bootstrap()

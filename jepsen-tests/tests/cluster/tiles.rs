@@ -175,7 +175,9 @@ async fn misses(cluster: &Cluster, from: u32, to: u32) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_outside_reader_rebuilds_the_root_from_tiles_and_entries_are_for_auditors_alone() {
-    let setup = Setup::new(env!("CARGO_BIN_EXE_candor-jepsen")).nodes(1);
+    let setup = Setup::new(env!("CARGO_BIN_EXE_candor-jepsen"))
+        .nodes(1)
+        .without_failover();
     let cluster = setup.bootstrap().await.unwrap();
     let keyset = cluster
         .policy()

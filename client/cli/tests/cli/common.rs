@@ -11,7 +11,17 @@ use rustix::process::{Pid, Signal, kill_process};
 
 /// Configures a cluster of one node, for tests to which replication adds nothing.
 pub(crate) fn single_node() -> Setup {
-    Setup::new(env!("CARGO_BIN_EXE_candor")).nodes(1)
+    with_nodes(1)
+}
+
+/// Configures a cluster of any size.
+pub(crate) fn with_nodes(nodes: u64) -> Setup {
+    let setup = Setup::new(env!("CARGO_BIN_EXE_candor")).nodes(nodes);
+    if nodes == 1 {
+        setup.without_failover()
+    } else {
+        setup
+    }
 }
 
 /// Returns a `candor` command that runs in `folder` without inherited configuration.

@@ -127,7 +127,40 @@ fn runs_the_demo_serves_stops_reopens_and_suggests_working_commands() {
         .find(|path| path.extension().is_some_and(|end| end == "pid"));
     assert_eq!(pid_file, None, "a pid file was left behind");
 
-    // Reopen the cluster from another directory: the earlier results are now hits.
+    // Reopen the cluster from another directory: the earlier results are still there.
+    let elsewhere = tempfile::tempdir().unwrap();
+    let reopened = candor(elsewhere.path())
+        .args(["dev", "--no-demo", "--dir"])
+        .arg(folder.join(".candor-dev"))
+        .stdout(log(folder, "out"))
+        .stderr(log(folder, "err"))
+        .spawn()
+        .unwrap();
+    let mut reopened = KillOnDrop(reopened);
+    wait_for(&mut reopened.0, folder, "serving again", || {
+        read(folder, "err").contains("serving;")
+    });
+    check_suggested_commands(folder, &printed);
+    stop(reopened, Signal::INT, folder);
+}
+
+#[test]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
+fn the_demo_runs_again_on_its_used_cluster_and_from_another_directory() {
+    let installed = Installed::copy();
+    let temp_dir = tempfile::tempdir().unwrap();
+    let folder = temp_dir.path();
+    let candor = |folder: &Path| installed.candor(folder);
+    let first = candor(folder)
+        .args(["dev", "--exit", "--base-port", &free_ports(71).to_string()])
+        .output()
+        .unwrap();
+    assert!(first.status.success(), "{}", output_text(&first));
+
+    // The earlier results are now hits.
     let elsewhere = tempfile::tempdir().unwrap();
     let again = candor(elsewhere.path())
         .args(["dev", "--exit", "--verbose", "--dir"])

@@ -298,7 +298,7 @@ async fn with_expiry_a_request_names_nobody_and_still_covers_what_waits() {
     erase(&officer, ErasureTarget::Person("c-7")).await.unwrap();
 
     for _ in 0..2 {
-        let originals = Box::pin(officer.hash_erasure_requests()).await.unwrap();
+        let originals = officer.hash_erasure_requests().await.unwrap();
         assert_eq!(originals.len(), 1);
     }
     let open = fields_under(&officer, "erasure-requests").await.concat();

@@ -208,7 +208,7 @@ async fn the_append_right_adds_results_and_holds_but_takes_nothing_away() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expired_output_is_removed_only_after_its_hold_is_lifted() {
     let sections = "[values]\nremove_expired_after_s = 1\n[sealing]\nmax_silence_ms = 1000\n";
-    let cluster = setup().nodes(1).sections(sections);
+    let cluster = setup().nodes(1).without_failover().sections(sections);
     let cluster = cluster.bootstrap().await.unwrap();
     let client = cluster.client("service-a").unwrap();
     let loan = decision("loan-1");
@@ -236,7 +236,7 @@ async fn an_expired_output_is_removed_only_after_its_hold_is_lifted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_does_not_repeat_an_erasure_under_a_hold_that_it_does_not_see_lifted() {
     let setup = setup().principal("ops", "backup", &[Right::Backup]);
-    let mut cluster = setup.nodes(1).bootstrap().await.unwrap();
+    let mut cluster = setup.nodes(1).without_failover().bootstrap().await.unwrap();
     let root = cluster.root().to_owned();
     let client = cluster.client("service-a").unwrap();
     let config = fs::read_to_string(root.join("client.toml")).unwrap();

@@ -12,7 +12,7 @@ use candor_ledger::digest::{sha3_256, sha256_parts};
 use candor_ledger::entry::{Body, SemanticMatch};
 use candor_proto::cache_v1;
 
-use super::super::common::{new_cluster, single_node};
+use super::super::common::{single_node, steady_cluster};
 use super::raw::{Raw, code, new_id};
 
 /// Inputs that must leave no trace in any file of any node.
@@ -27,7 +27,7 @@ const HIDDEN: [&str; 4] = [
 /// guess, in any node's log, ledger, values or state.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hidden_input_leaves_no_trace_that_could_confirm_a_guess() {
-    let mut cluster = new_cluster().await;
+    let mut cluster = steady_cluster().await;
     let plain = cluster.client("service-a").unwrap();
 
     // The input, HIDDEN[0], is not even passed to the SDK.

@@ -256,6 +256,7 @@ async fn loses_the_first_value(cluster: &Cluster, inspector: &Client, observatio
 #[tokio::test(flavor = "multi_thread")]
 async fn auditors_get_past_results_by_size_and_time_and_each_lookup_is_recorded() {
     let cluster = Setup::new(env!("CARGO_BIN_EXE_candor-jepsen"))
+        .without_failover()
         .principal("acme", "inspector", &[Right::Audit])
         .principal("acme", "reader", &[Right::Read, Right::Write])
         .sections("[verifier]\nheal = false\n")

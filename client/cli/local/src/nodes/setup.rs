@@ -11,6 +11,8 @@ use super::random::random;
 
 /// Relaxed Raft timers, for machines that are busy with builds and other tests.
 const RELAXED_TIMERS: &str = "heartbeat_ms = 200\nelection_min_ms = 1000\nelection_max_ms = 2000\n";
+/// Timers with which an idle cluster takes half the processor time, and an election several seconds.
+const SLOW_TIMERS: &str = "heartbeat_ms = 1000\nelection_min_ms = 3000\nelection_max_ms = 4000\n";
 /// The certificate is self-signed and serves as its own CA.
 const TLS: &str = "[tls]\ncertificate = \"tls.crt\"\nkey = \"tls.key\"\nca = \"tls.crt\"\n";
 const LOG: &str = "[log]\nfilter = \"info,openraft=warn\"\n";
@@ -151,6 +153,14 @@ impl Setup {
     #[must_use]
     pub fn default_timers(mut self) -> Self {
         self.timers = "";
+        self
+    }
+
+    /// Uses slow Raft timers, for a test in which the leader does not fail.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_failover(mut self) -> Self {
+        self.timers = SLOW_TIMERS;
         self
     }
 

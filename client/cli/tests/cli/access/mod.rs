@@ -22,7 +22,9 @@ const ADMIN: &str = "--config client.toml --token-file root.token";
 struct Shell(PathBuf);
 
 fn setup(nodes: u64) -> Setup {
-    let setup = Setup::new(env!("CARGO_BIN_EXE_candor")).nodes(nodes);
+    let setup = Setup::new(env!("CARGO_BIN_EXE_candor"))
+        .nodes(nodes)
+        .without_failover();
     setup.principal("ops", "root", &[Right::Admin, Right::Backup])
 }
 

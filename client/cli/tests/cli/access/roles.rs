@@ -16,7 +16,7 @@ fn client(shell: &Shell, config: &str) -> Client {
 /// Returns the error, if the nodes refuse the record.
 async fn set(client: &Client, section: Section, revision: u64, value: &Value) -> Option<String> {
     let value = to_canonical(value.as_object().unwrap());
-    let recorded = Box::pin(client.record_setting(section, revision, value)).await;
+    let recorded = client.record_setting(section, revision, value).await;
     recorded.err().map(|error| error.to_string())
 }
 
@@ -89,13 +89,13 @@ async fn expiry_needs_its_role_even_before_anybody_holds_it() {
         totals: Totals::default(),
     });
     for record in [&list, &removal] {
-        let refused = Box::pin(app.record_expiry(record, ChangeOptions::default())).await;
+        let refused = app.record_expiry(record, ChangeOptions::default()).await;
         let refusal = refused.unwrap_err().to_string();
         assert!(refusal.contains("the role `expire`"), "{refusal}");
     }
 
     shell.run("role grant expire app --config operator/client.toml");
-    let recorded = Box::pin(app.record_expiry(&list, ChangeOptions::default())).await;
+    let recorded = app.record_expiry(&list, ChangeOptions::default()).await;
     recorded.unwrap();
 }
 

@@ -28,7 +28,9 @@ fn add(root: &Path, id: &str) {
 
 /// Starts one node, and writes the client configurations of the backup and the anchor.
 async fn start_for_anchor() -> Cluster {
-    let setup = Setup::new(env!("CARGO_BIN_EXE_candor")).nodes(1);
+    let setup = Setup::new(env!("CARGO_BIN_EXE_candor"))
+        .nodes(1)
+        .without_failover();
     let setup = setup.principal("_anchor", "anchor", &[Right::Anchor, Right::AuditAll]);
     let setup = setup.principal("ops", "backup", &[Right::Backup]);
     let cluster = setup.bootstrap().await.unwrap();

@@ -107,7 +107,9 @@ async fn a_restore_applies_the_erasures_and_revocations_of_a_later_source() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expired_output_is_removed_unless_another_result_shares_it() {
-    let setup = Setup::new(env!("CARGO_BIN_EXE_candor")).nodes(1);
+    let setup = Setup::new(env!("CARGO_BIN_EXE_candor"))
+        .nodes(1)
+        .without_failover();
     let setup =
         setup.sections("[values]\nremove_expired_after_s = 1\n[sealing]\nmax_silence_ms = 1000\n");
     let cluster = setup.bootstrap().await.unwrap();

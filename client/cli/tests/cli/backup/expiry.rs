@@ -29,6 +29,7 @@ async fn start() -> Cluster {
     let administer = &[Right::Read, Right::Write, Right::Audit, Right::Admin];
     let setup = Setup::new(env!("CARGO_BIN_EXE_candor"))
         .nodes(1)
+        .without_failover()
         .principal("ops", "backup", &[Right::Backup])
         .principal("acme", "lead", administer)
         .principal("acme", "second", administer);
@@ -44,12 +45,12 @@ async fn start() -> Cluster {
     let rules = json!({"expire": true, "grace_days": 0, "rule": [{"name": "all", "days": 0}]});
     let rules = to_canonical(rules.as_object().unwrap());
     let lead = cluster.client("lead").unwrap();
-    let saved = Box::pin(lead.record_setting(Section::Retention, 1, rules)).await;
+    let saved = lead.record_setting(Section::Retention, 1, rules).await;
     saved.unwrap();
     let second = cluster.client("second").unwrap();
     record(&second, ExpiryRecord::Confirmation(1)).await;
     let grant = RoleChange::grant(Role::Expire, "service-a");
-    Box::pin(lead.change_role(&grant)).await.unwrap();
+    lead.change_role(&grant).await.unwrap();
     cluster
 }
 

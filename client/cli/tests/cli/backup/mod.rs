@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::common::{KillOnDrop, auditor, candor, log, output_text};
-use candor_client::{Client, FieldsWithParameters, HARDWARE_UNDISCLOSED};
-use candor_local::{Cluster, Setup, WAIT_TIMEOUT};
+use crate::common::{KillOnDrop, auditor, candor, log, output_text, with_nodes};
+use candor_client::{Client, FieldsWithParameters, HARDWARE_UNDISCLOSED, SetOptions, WaitFor};
+use candor_local::{Cluster, WAIT_TIMEOUT};
 use candor_node::principal::Right;
 
 #[cfg(feature = "server")]
@@ -32,20 +32,23 @@ fn output(seed: u64) -> String {
     format!("output {seed}").repeat(100)
 }
 
+/// Only the last write waits for its seal, which covers the others.
 async fn write(client: &Client, seeds: std::ops::Range<u64>) {
+    let end = seeds.end;
     for seed in seeds {
-        let fields = fields(seed);
-        let output = output(seed);
-        let set = client.set_attested(&fields, &output, HOUR).await;
+        let options = SetOptions {
+            wait_for: (seed + 1 < end).then_some(WaitFor::Committed),
+            ..SetOptions::default()
+        };
+        let set = client.set(&fields(seed), output(seed), HOUR, options).await;
         set.unwrap();
     }
 }
 
 /// Starts a cluster with a principal that has the `backup` right, and writes its configuration.
 async fn start(nodes: u64, sections: &str) -> Cluster {
-    let program = env!("CARGO_BIN_EXE_candor");
-    let setup = Setup::new(program).principal("ops", "backup", &[Right::Backup]);
-    let setup = setup.nodes(nodes).sections(sections);
+    let setup = with_nodes(nodes).principal("ops", "backup", &[Right::Backup]);
+    let setup = setup.sections(sections);
     let cluster = setup.bootstrap().await.unwrap();
     let client = fs::read_to_string(cluster.root().join("client.toml")).unwrap();
     let backup = client.replace("service-a.token", "backup.token");

@@ -14,6 +14,7 @@ use super::run;
 async fn a_search_costs_an_entry_for_a_thousand_records_and_a_day_fetches_only_its_own() {
     let cluster = Setup::new(env!("CARGO_BIN_EXE_candor"))
         .nodes(1)
+        .without_failover()
         .bootstrap()
         .await
         .unwrap();

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Output;
 use std::time::Duration;
 
-use crate::common::{auditor, candor, output_text};
+use crate::common::{auditor, candor, output_text, with_nodes};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use candor_client::{
@@ -13,7 +13,7 @@ use candor_client::{
 };
 use candor_ledger::entry::Subject;
 use candor_local::directories::list_files;
-use candor_local::{Cluster, Setup, WAIT_TIMEOUT};
+use candor_local::{Cluster, WAIT_TIMEOUT};
 use candor_node::principal::Right;
 
 mod agreement;
@@ -34,9 +34,7 @@ async fn cluster() -> Cluster {
 }
 
 async fn cluster_with_nodes(nodes: u64) -> Cluster {
-    let setup = Setup::new(env!("CARGO_BIN_EXE_candor"))
-        .nodes(nodes)
-        .principal("ops", "backup", &[Right::Backup]);
+    let setup = with_nodes(nodes).principal("ops", "backup", &[Right::Backup]);
     let cluster = setup.bootstrap().await.unwrap();
     let client = fs::read_to_string(cluster.root().join("client.toml")).unwrap();
     let backup = client.replace("service-a.token", "backup.token");

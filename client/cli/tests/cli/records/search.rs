@@ -163,6 +163,7 @@ fn conversations() -> Vec<NewRecord> {
 async fn a_phrase_search_needs_the_right_states_its_gaps_and_stores_no_phrase() {
     let setup = Setup::new(env!("CARGO_BIN_EXE_candor"))
         .nodes(1)
+        .without_failover()
         .principal("acme", "analyst", &[Right::Entries])
         .principal("acme", "examiner", &[Right::Audit]);
     let cluster = setup.bootstrap().await.unwrap();
