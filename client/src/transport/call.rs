@@ -96,7 +96,6 @@ impl Inner {
                 }
             };
 
-            tracing::debug!(endpoint = channel.uri, request_id = %id, trouble = %failure, "attempt failed");
             attempts.after_failure(failure, &channel).await?;
         }
     }
@@ -318,6 +317,8 @@ impl<'a> Attempts<'a> {
         failure: AttemptError,
         channel: &NodeChannel,
     ) -> Result<(), Error> {
+        tracing::debug!(endpoint = channel.uri, request_id = %self.id, trouble = %failure, "attempt failed");
+
         // This attempt had too little time left, so the earlier errors are more informative.
         if failure.missed_deadline() && self.failures.last.is_some() {
             return Err(self.give_up());

@@ -40,6 +40,7 @@ use std::num::NonZero;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::transport::server::Connected;
 
@@ -114,7 +115,8 @@ pub trait Env: Clone + Send + Sync + 'static {
     /// # Panics
     /// Outside a tokio runtime.
     fn spawn(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) -> Task {
-        let (task, run) = Task::bind(name, future);
+        // Boxed, so that the runtime's task is compiled once and not for each future.
+        let (task, run) = Task::bind(name, future.boxed());
         drop(tokio::spawn(run));
         task
     }

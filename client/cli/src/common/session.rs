@@ -11,6 +11,7 @@ use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::Fingerprint;
 pub(crate) use candor_services::files::read_text;
 use clap::Args;
+use futures::FutureExt as _;
 
 use crate::common::{duration, local_ledger};
 
@@ -137,7 +138,8 @@ pub(crate) fn block_on<T>(future: impl Future<Output = anyhow::Result<T>>) -> an
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    runtime.block_on(future)
+    // Boxed, so that the runtime is compiled once and not for each command.
+    runtime.block_on(future.boxed_local())
 }
 
 /// Resolves a fingerprint, in any accepted notation or as a prefix of at least 8 hex digits.

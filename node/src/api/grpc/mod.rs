@@ -57,7 +57,7 @@ use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status};
 use tonic_types::StatusExt as _;
-use tracing::Instrument as _;
+use tracing::{Instrument as _, Span};
 
 #[doc(hidden)]
 pub use crate::error as status;
@@ -292,6 +292,65 @@ impl<E: Env> Api<E> {
         result.instrument(call.span(method)).await
     }
 
+    /// Admits a request with a message of `len` bytes, and waits for those that it must follow.
+    async fn begin(
+        &self,
+        request: Request<()>,
+        method: &str,
+        len: usize,
+    ) -> Result<(Call, Span), Status> {
+        let now = self.cluster.env.monotonic();
+        let call = self
+            .admit(&request, method, now)
+            .map_err(|error| self.reject(error))?;
+
+        let span = call.span(method);
+        let reject = |error| span.in_scope(|| self.reject(error));
+        let earlier = order::earlier_requests(request.metadata()).map_err(reject)?;
+        self.enforce_request_limits(&call.principal, len, now)
+            .map_err(reject)?;
+
+        match method.strip_prefix(CLUSTER_SERVICE_PREFIX) {
+            Some("get_identity" | "get_status" | "prepare_genesis") => {}
+            _ => self.require_membership().map_err(reject)?,
+        }
+
+        if !earlier.is_empty() {
+            Box::pin(self.wait_for_requests(&call, &earlier))
+                .await
+                .map_err(reject)?;
+        }
+        Ok((call, span))
+    }
+
+    /// Returns the leader's response if a method has failed only because this node does not lead.
+    async fn forward_or_reject(
+        &self,
+        call: &Call,
+        method: &str,
+        span: Span,
+        error: ApiError,
+        encode_message: &(dyn Fn() -> Vec<u8> + Sync),
+    ) -> Result<Response<Bytes>, Status> {
+        self.record_denial(method, Some(&call.principal), &error);
+        let leader = match leader_hint(&error) {
+            Some(leader) if error.code == ErrorCode::NotLeader && !call.forwarded => leader,
+            _ => return Err(span.in_scope(|| self.reject(error))),
+        };
+
+        let forwarding = self.forward_to_leader(leader, call, method, encode_message().into());
+        let (reply, client_address) = forwarding.instrument(span).await?;
+        let mut response = Response::new(reply);
+
+        // Let the client contact the leader directly next time.
+        if let Ok(client_address) = client_address.parse() {
+            response
+                .metadata_mut()
+                .insert(header::LEADER, client_address);
+        }
+        Ok(response)
+    }
+
     /// Forwards a request to the leader. Returns its response and its client address.
     async fn forward_to_leader(
         &self,
@@ -383,30 +442,11 @@ impl<E: Env> Service<E> {
         M: Message + Clone,
         R: Message + Default,
     {
+        // This is compiled for each method, so all that does not depend on its types is elsewhere.
         let api = &*self.0;
-        let now = api.cluster.env.monotonic();
-        let call = api
-            .admit(&request, method, now)
-            .map_err(|error| api.reject(error))?;
-
-        let span = call.span(method);
-        let earlier = order::earlier_requests(request.metadata())
-            .map_err(|error| span.in_scope(|| api.reject(error)))?;
-        let message = request.into_inner();
-        api.enforce_request_limits(&call.principal, message.encoded_len(), now)
-            .map_err(|error| span.in_scope(|| api.reject(error)))?;
-
-        let available = match method.strip_prefix(CLUSTER_SERVICE_PREFIX) {
-            Some("get_identity" | "get_status" | "prepare_genesis") => Ok(()),
-            _ => api.require_membership(),
-        };
-        available.map_err(|error| span.in_scope(|| api.reject(error)))?;
-
-        if !earlier.is_empty() {
-            Box::pin(api.wait_for_requests(&call, &earlier))
-                .await
-                .map_err(|error| span.in_scope(|| api.reject(error)))?;
-        }
+        let (metadata, extensions, message) = request.into_parts();
+        let request = Request::from_parts(metadata, extensions, ());
+        let (call, span) = api.begin(request, method, message.encoded_len()).await?;
 
         // The handler consumes the message, which may still have to be forwarded.
         let copy = message.clone();
@@ -414,27 +454,14 @@ impl<E: Env> Service<E> {
             Ok(reply) => return Ok(Response::new(reply)),
             Err(error) => error,
         };
-        api.record_denial(method, Some(&call.principal), &error);
 
-        let leader = match leader_hint(&error) {
-            Some(leader) if error.code == ErrorCode::NotLeader && !call.forwarded => leader,
-            _ => return Err(span.in_scope(|| api.reject(error))),
-        };
-
-        let message = Bytes::from(copy.encode_to_vec());
-        let forwarding = api.forward_to_leader(leader, &call, method, message);
-        let (reply, client_address) = forwarding.instrument(span).await?;
-        let reply = R::decode(reply)
-            .map_err(|_| Status::internal("cannot decode the leader's response"))?;
-        let mut response = Response::new(reply);
-
-        // Let the client contact the leader directly next time.
-        if let Ok(client_address) = client_address.parse() {
-            response
-                .metadata_mut()
-                .insert(header::LEADER, client_address);
+        let encode = || copy.encode_to_vec();
+        let forwarded = api.forward_or_reject(&call, method, span, error, &encode);
+        let (metadata, reply, extensions) = forwarded.await?.into_parts();
+        match R::decode(reply) {
+            Ok(reply) => Ok(Response::from_parts(metadata, reply, extensions)),
+            Err(_) => Err(Status::internal("cannot decode the leader's response")),
         }
-        Ok(response)
     }
 }
 
