@@ -42,8 +42,8 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - run: cargo run --locked -- dev --exit
-      - run: cargo test --locked --workspace --no-fail-fast
+      - run: cargo run --locked --config profile.dev.package.validit.debug-assertions=true -- dev --exit
+      - run: cargo test --locked --config profile.dev.package.validit.debug-assertions=true --workspace --no-fail-fast
 
   python-and-manual:
     runs-on: ubuntu-24.04

@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use candor_ledger::digest::sha3_256_parts;
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_proto::access_v1 as wire;
 use candor_proto::access_v1::access_service_client::AccessServiceClient;
 use candor_proto::unary::UnaryChannel;
@@ -118,6 +119,7 @@ impl Client {
     /// # Errors
     /// See [`Client::caller`].
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn caller_as(&self, token: Option<&str>) -> Result<Option<Caller>, Error> {
         let token = token.map(bearer).transpose()?;
         let send = |channel: NodeChannel, _| {
@@ -149,6 +151,7 @@ impl Client {
     /// # Errors
     /// [`Error::Config`] for a token of another tenant. See [`Client::caller`] for the rest.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn adopt_token(&self, token: &str) -> Result<bool, Error> {
         let header = Some(bearer(token)?);
         if header == self.inner.endpoints.token() {
@@ -183,6 +186,7 @@ impl Admin<'_> {
     ///
     /// # Errors
     /// See [`Admin`].
+    #[compiled_once]
     pub async fn create_token(
         &self,
         holder: &Caller,
@@ -207,6 +211,7 @@ impl Admin<'_> {
     ///
     /// # Errors
     /// See [`Admin`].
+    #[compiled_once]
     pub async fn tokens(&self) -> Result<Vec<wire::Token>, Error> {
         let request = wire::ListTokensRequest {};
         let send = |mut node: AccessClient, request| async move { node.list_tokens(request).await };
@@ -217,6 +222,7 @@ impl Admin<'_> {
     ///
     /// # Errors
     /// See [`Admin`].
+    #[compiled_once]
     pub async fn expire_token(&self, id: &str, at: Option<Micros>) -> Result<wire::Token, Error> {
         let request = wire::ExpireTokenRequest {
             id: id.to_owned(),
@@ -231,6 +237,7 @@ impl Admin<'_> {
     ///
     /// # Errors
     /// See [`Admin`].
+    #[compiled_once]
     pub async fn revoke_tokens(&self, ids: &[String]) -> Result<(), Error> {
         let request = wire::RevokeTokensRequest { ids: ids.to_vec() };
         let send =
@@ -242,6 +249,7 @@ impl Admin<'_> {
     ///
     /// # Errors
     /// See [`Admin`].
+    #[compiled_once]
     pub async fn create_tenant(&self, name: &str, quota_bytes: Option<u64>) -> Result<bool, Error> {
         let request = wire::CreateTenantRequest {
             name: name.to_owned(),
@@ -256,6 +264,7 @@ impl Admin<'_> {
     ///
     /// # Errors
     /// See [`Admin`].
+    #[compiled_once]
     pub async fn tenants(&self) -> Result<wire::ListTenantsResponse, Error> {
         let request = wire::ListTenantsRequest {};
         let send =
@@ -267,6 +276,7 @@ impl Admin<'_> {
     ///
     /// # Errors
     /// See [`Admin`].
+    #[compiled_once]
     pub async fn set_quota(&self, name: &str, quota_bytes: Option<u64>) -> Result<(), Error> {
         let request = wire::SetQuotaRequest {
             name: name.to_owned(),
@@ -280,6 +290,7 @@ impl Admin<'_> {
     ///
     /// # Errors
     /// See [`Admin`].
+    #[compiled_once]
     pub async fn remove_tenant(&self, name: &str, approver: &str) -> Result<(), Error> {
         let request = wire::RemoveTenantRequest {
             name: name.to_owned(),

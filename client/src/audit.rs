@@ -8,6 +8,7 @@ use candor_ledger::fingerprint::{FieldError, Fingerprint};
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_proto::audit_v1 as wire;
 use candor_proto::audit_v1::get_receipt_request::Entry as EntrySelector;
 use candor_proto::header;
@@ -64,6 +65,7 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Ambiguous`] if a prefix matches several fingerprints. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn auditlog(&self, subject: &str) -> Result<AuditTrail, Error> {
         self.lifecycle(self.subject(subject).await?).await
     }
@@ -165,6 +167,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn membership_changes(
         &self,
         checkpoint: &VerifiedCheckpoint,
@@ -223,6 +226,7 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Ambiguous`], [`Error::Field`], [`Error::Rejected`] with `UNKNOWN_FINGERPRINT`.
+    #[compiled_once]
     pub async fn subject(&self, text: &str) -> Result<Subject, Error> {
         match self.case_of_turn(text.trim()).await? {
             Some(case) => Ok(Subject::Decision(case)),
@@ -296,6 +300,7 @@ impl Client {
     /// # Errors
     /// [`Error::Ambiguous`] with the candidates if several match, [`Error::Rejected`] with
     /// `UNKNOWN_FINGERPRINT` if none does, and [`Error::Field`] for an invalid prefix.
+    #[compiled_once]
     pub async fn resolve(&self, prefix: &str) -> Result<Fingerprint, Error> {
         let inner = &*self.inner;
         let prefix = &hex_digits(prefix).ok_or_else(|| FieldError {
@@ -347,6 +352,7 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Rejected`] with `ENTRY_NOT_FOUND` also if it has expired. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn entry(&self, seq: Seq) -> Result<Recorded, Error> {
         let inner = &*self.inner;
         let send = |channel: NodeChannel, _| {
@@ -393,6 +399,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn checkpoint(
         &self,
         min_sealed: Option<Micros>,
@@ -442,6 +449,7 @@ impl Client {
     /// [`Error::Unproven`] if the old note does not satisfy the trust policy or no consistency
     /// proof links it to the latest checkpoint. [`Error::Misbehaviour`] if the two contradict each
     /// other.
+    #[compiled_once]
     pub async fn consistency(
         &self,
         old_note: &str,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use candor_ledger::entry::{Entry, Model, Op, Revocation, SemanticMatch, Subject};
 use candor_ledger::fingerprint::{FieldError, Fingerprint, FingerprintFields, Pattern};
 use candor_ledger::ids::RequestId;
+use candor_macros::compiled_once;
 use candor_proto::cache_v1 as wire;
 use candor_records::privacy::encode_name;
 use tokio::time::Instant;
@@ -97,6 +98,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::get_verified`].
+    #[compiled_once]
     pub async fn look_up(
         &self,
         fingerprint: Fingerprint,
@@ -207,6 +209,7 @@ impl Client {
         outcome
     }
 
+    #[compiled_once]
     async fn send_set(
         &self,
         item: &SetItem,
@@ -242,6 +245,7 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Refused`] if the result's state forbids it. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn supersede(
         &self,
         fingerprint: Fingerprint,
@@ -276,6 +280,7 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Refused`] if the result's state forbids it. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn revoke(
         &self,
         fingerprint: Fingerprint,
@@ -309,6 +314,7 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Refused`] if the result's state forbids it. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn reinstate(
         &self,
         fingerprint: Fingerprint,
@@ -342,6 +348,7 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Refused`] if the model's state forbids it. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn supersede_model(
         &self,
         from: &Model,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use candor_ledger::policy::Policy;
 use candor_ledger::signature::KeySet;
+use candor_macros::compiled_once;
 use candor_proto::tls::TlsFiles;
 use candor_records::privacy::PrivacyPolicy;
 
@@ -105,6 +106,7 @@ impl Client {
     /// Like [`Self::from_config`]. If the file is in a ledger's directory, the client keeps that
     /// served, by the `candor` beside this program or on the `PATH`.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn from_config_served(path: &Path) -> Result<Self, Error> {
         if !crate::LedgerDirectory::exists_beside(path) {
             return Self::from_config(path);

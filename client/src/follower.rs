@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::tree::Frontier;
+use candor_macros::compiled_once;
 use candor_runtime::{Backoff, locked};
 use tokio::time::{Instant, sleep};
 
@@ -90,6 +91,7 @@ impl Follower {
 
     /// Refuses a token with a period. The entries outside it would pass for those of other tenants,
     /// so the derived data would have gaps that nobody notices.
+    #[compiled_once]
     async fn require_all_periods(&self) -> Result<(), Error> {
         if self.is_unlimited.load(Ordering::Relaxed) {
             return Ok(());
@@ -146,6 +148,7 @@ impl Follower {
     ///
     /// # Errors
     /// See [`RangeReader::page`].
+    #[compiled_once]
     pub async fn is_prefix(
         &self,
         tree: &Frontier,

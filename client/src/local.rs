@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use candor_macros::compiled_once;
 use candor_runtime::locked;
 use tokio::time::{sleep, timeout};
 
@@ -54,6 +55,7 @@ impl LocalLedger {
     /// # Errors
     /// [`Error::Config`] if the directory holds other files or belongs to another user, or if the
     /// server cannot start.
+    #[compiled_once]
     pub async fn open_with(directory: &Path, program: &Path) -> Result<Self, Error> {
         let failure = |problem| {
             let path = directory.to_owned();
@@ -97,6 +99,7 @@ impl LocalLedger {
 
     /// Gives up this process's hold, for all clones. If that ends the server, this waits for it, so
     /// that the directory can then be copied or deleted.
+    #[compiled_once]
     pub async fn close(&self) {
         if self.0.is_closed.swap(true, Ordering::SeqCst) {
             return;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use candor_ledger::policy::Policy;
 use candor_ledger::succession::PolicyFollower;
+use candor_macros::compiled_once;
 use candor_proto::audit_v1::{ListEntriesRequest, ListEntriesResponse};
 use candor_proto::cluster_v1 as wire;
 use candor_proto::cluster_v1::cluster_service_client::ClusterServiceClient;
@@ -84,6 +85,7 @@ impl Operator {
     /// # Errors
     /// [`Error::Rejected`] if the node rejects the request, or [`Error::Unavailable`] if it is
     /// unreachable. The same holds for all other methods.
+    #[compiled_once]
     pub async fn status(&self) -> Result<wire::GetStatusResponse, Error> {
         let request = wire::GetStatusRequest {};
         self.call(request, async |mut client, request| {
@@ -96,6 +98,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::status`].
+    #[compiled_once]
     pub async fn identity(&self) -> Result<wire::GetIdentityResponse, Error> {
         let request = wire::GetIdentityRequest {};
         self.call(request, async |mut client, request| {
@@ -109,6 +112,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::status`].
+    #[compiled_once]
     pub async fn policy(&self) -> Result<String, Error> {
         let request = wire::GetPolicyRequest::default();
         Ok(self
@@ -126,6 +130,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::status`].
+    #[compiled_once]
     pub async fn policy_from(&self, trusted: &Policy) -> Result<Option<Policy>, Error> {
         self.follow(trusted, |followed| followed.policy().clone())
             .await
@@ -136,6 +141,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::status`].
+    #[compiled_once]
     pub async fn policy_with_former(&self, trusted: &Policy) -> Result<Option<Policy>, Error> {
         self.follow(trusted, PolicyFollower::policy_with_former)
             .await
@@ -170,6 +176,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::status`].
+    #[compiled_once]
     pub async fn prepare_genesis(&self, genesis: Vec<u8>) -> Result<String, Error> {
         self.prepare_to_join(genesis, Vec::new()).await
     }
@@ -179,6 +186,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::status`].
+    #[compiled_once]
     pub async fn prepare_to_join(
         &self,
         genesis: Vec<u8>,
@@ -201,6 +209,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::status`].
+    #[compiled_once]
     pub async fn accept_clock(&self) -> Result<Option<i64>, Error> {
         let request = wire::AcceptClockRequest {};
         let accepted = self.call(request, async |mut client, request| {
@@ -213,6 +222,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::status`].
+    #[compiled_once]
     pub async fn revoke_token(
         &self,
         request: wire::RevokeTokenRequest,
@@ -227,6 +237,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::status`].
+    #[compiled_once]
     pub async fn initialize(&self, request: wire::InitializeRequest) -> Result<String, Error> {
         Ok(self
             .call(request, async |mut client, request| {
@@ -241,6 +252,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::status`].
+    #[compiled_once]
     pub async fn add_node(&self, node: wire::Node) -> Result<u64, Error> {
         let request = wire::AddNodeRequest { node: Some(node) };
         Ok(self
@@ -255,6 +267,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::status`].
+    #[compiled_once]
     pub async fn move_node(&self, node: wire::Node) -> Result<(), Error> {
         let request = wire::MoveNodeRequest { node: Some(node) };
         self.call(request, async |mut client, request| {
@@ -268,6 +281,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::status`].
+    #[compiled_once]
     pub async fn promote_node(&self, node_id: u64) -> Result<Vec<u64>, Error> {
         let request = wire::PromoteNodeRequest { node_id };
         Ok(self
@@ -282,6 +296,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::status`].
+    #[compiled_once]
     pub async fn remove_node(&self, node_id: u64) -> Result<wire::RemoveNodeResponse, Error> {
         let request = wire::RemoveNodeRequest { node_id };
         self.call(request, async |mut client, request| {
@@ -294,6 +309,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::status`].
+    #[compiled_once]
     pub async fn transfer_leadership(
         &self,
         to: Option<u64>,
@@ -311,6 +327,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::status`].
+    #[compiled_once]
     pub async fn upgrade_rules(&self) -> Result<wire::UpgradeRulesResponse, Error> {
         let request = wire::UpgradeRulesRequest {};
         self.call(request, async |mut client, request| {
@@ -323,6 +340,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::status`].
+    #[compiled_once]
     pub async fn settle(&self) -> Result<Vec<wire::SettledNode>, Error> {
         let request = wire::SettleRequest {};
         Ok(self
@@ -338,6 +356,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::status`].
+    #[compiled_once]
     pub async fn list_entries(&self, start: u64) -> Result<ListEntriesResponse, Error> {
         let channel = self.endpoints.channel(0, self.timeout);
         let page_size = 0;

@@ -5,6 +5,7 @@ use candor_ledger::fingerprint::{FieldError, Fingerprint};
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
 use candor_ledger::rules::{self, Past};
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_proto::cache_v1::get_as_of_request::AsOf;
 use candor_proto::{ErrorCode, cache_v1 as wire, timestamp};
 use tokio::time::Instant;
@@ -34,6 +35,7 @@ impl Client {
     /// first entry, or if the fingerprint has pattern `result-only`, which is never served.
     /// [`Error::Rejected`] with `ENTRY_NOT_FOUND` for another tenant's entry, whose time only a
     /// cluster-wide auditor may read. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn get_as_of(
         &self,
         fingerprint: Fingerprint,
@@ -135,6 +137,7 @@ impl Client {
     /// # Errors
     /// [`Error::Field`] if the ledger is not sealed up to that moment, or if the moment is another
     /// tenant's entry whose time this principal may not read. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn auditlog_as_of(&self, subject: &str, as_of: Moment) -> Result<PastTrail, Error> {
         if let Moment::At(time) = as_of
             && time < candor_runtime::now()

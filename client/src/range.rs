@@ -10,6 +10,7 @@ use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hash, verify_consistency};
+use candor_macros::compiled_once;
 use candor_proto::audit_v1 as wire;
 use candor_proto::audit_v1::get_receipt_request::Entry as EntrySelector;
 use candor_proto::audit_v1::range_item::Item;
@@ -152,6 +153,7 @@ impl Client {
     }
 
     /// Returns the first entry in `start..end` that this principal may read, and its time.
+    #[compiled_once]
     async fn first_visible(
         &self,
         start: u64,
@@ -183,6 +185,7 @@ impl RangeReader<'_> {
     /// # Errors
     /// [`Error::Unproven`] if no endpoint returns a valid page, or [`Error::Rejected`] with
     /// `PERMISSION_DENIED` if the principal lacks the right. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn page(&mut self) -> Result<Option<Vec<RangeItem>>, Error> {
         // Zero selects the node's default size.
         self.read_page(0).await

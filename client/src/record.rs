@@ -11,6 +11,7 @@ use candor_ledger::entry::{Body, Content, Entry};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::RequestId;
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_proto::{header, record_v1 as wire};
 use candor_records::packing::Form;
 use candor_records::privacy::PrivacyPolicy;
@@ -209,6 +210,7 @@ impl Client {
 
     /// Like [`Client::add_records`], for records that have passed the intake.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn add_parsed(
         &self,
         mut records: Vec<ParsedRecord>,
@@ -263,6 +265,7 @@ impl Client {
 
     /// Like [`Client::add_records`], for records that this client has prepared. Each call adds them
     /// anew.
+    #[compiled_once]
     pub async fn add_prepared(
         &self,
         batch: &PreparedRecords,

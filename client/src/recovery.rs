@@ -4,6 +4,7 @@ use candor_ledger::ids::TreeSize;
 use candor_ledger::policy::Policy;
 use candor_ledger::recovery::{Recoveries, Recovery, former_ends};
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -12,6 +13,7 @@ use crate::proof::checkpoint::VerifiedCheckpoint;
 impl Client {
     /// Returns the recoveries that a checkpoint covers, oldest first.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn recoveries(
         &self,
         checkpoint: &VerifiedCheckpoint,
@@ -32,6 +34,7 @@ impl Client {
     /// Only a recovery that the owner of the trust policy has accepted counts. Any other difference
     /// from the ledger is a rewrite.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn recovered_from(
         &self,
         passed: TreeSize,

@@ -16,6 +16,7 @@ use candor_ledger::index::IndexEvidence;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{NodeHash, verify_consistency};
+use candor_macros::compiled_once;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::anchor::AnchorOptions;
@@ -39,6 +40,7 @@ impl Client {
     /// # Errors
     /// [`Error::Unproven`] if the evidence is of another log, or the ledger lacks one of its
     /// entries: then the file is forged or the ledger was rewritten. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn renew_evidence(&self, old: &Evidence) -> Result<Evidence, Error> {
         check_equal("its origin", self.origin(), &*old.origin).map_err(contradiction)?;
         let checkpoint = self.checkpoint(None).await?;
@@ -86,6 +88,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::renew_evidence`] and [`Client::anchor_evidence`].
+    #[compiled_once]
     pub async fn renew_evidence_file(
         &self,
         old: &EvidenceFile,
@@ -111,6 +114,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::renew_evidence`].
+    #[compiled_once]
     pub async fn renew_receipt(&self, old: &Receipt) -> Result<Receipt, Error> {
         let origin = old.note().text.lines().next().unwrap_or_default();
         check_equal("its origin", self.origin(), origin).map_err(contradiction)?;
@@ -123,6 +127,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::renew_evidence`] and [`Client::anchor_evidence`].
+    #[compiled_once]
     pub async fn renew_index_evidence(
         &self,
         old: &IndexEvidence,
@@ -162,6 +167,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::renew_evidence`].
+    #[compiled_once]
     pub async fn renew_path(&self, old: &Head, checkpoint: &Head) -> Result<Vec<NodeHash>, Error> {
         check_equal("its origin", &checkpoint.origin, &old.origin).map_err(contradiction)?;
         let inconsistent = || {
@@ -192,6 +198,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::link_trees`].
+    #[compiled_once]
     pub async fn carry_over(
         &self,
         old: &OutsideProofs,

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_proto::audit_v1 as wire;
 use candor_runtime::Backoff;
@@ -87,6 +88,7 @@ impl Source {
     /// # Errors
     /// [`Error::Rejected`] if the node rejects the request, or [`Error::Unavailable`] if it is
     /// unreachable. The same holds for all other methods.
+    #[compiled_once]
     pub async fn newest_note(&self) -> Result<Bytes, Error> {
         // Size 0 selects the latest.
         self.note(0, None).await
@@ -98,6 +100,7 @@ impl Source {
     /// # Errors
     /// See [`Source::newest_note`].
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn existing_note(&self) -> Result<Bytes, Error> {
         self.note(0, Some(0)).await
     }
@@ -106,6 +109,7 @@ impl Source {
     ///
     /// # Errors
     /// See [`Source::newest_note`].
+    #[compiled_once]
     pub async fn stored_note(&self, size: TreeSize) -> Result<Option<Bytes>, Error> {
         match self.note(size.0, None).await {
             Ok(note) => Ok(Some(note)),
@@ -116,6 +120,7 @@ impl Source {
 
     /// Returns the receipts of all changes of members and keys, oldest first.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn changes(&self) -> Result<Vec<Receipt>, Error> {
         self.call(|channel| async move {
             let changes = membership::fetch(&channel, 0).await;
@@ -131,6 +136,7 @@ impl Source {
     ///
     /// # Errors
     /// See [`Source::newest_note`].
+    #[compiled_once]
     pub async fn entries(&self, start: Seq) -> Result<Vec<Bytes>, Error> {
         let request = wire::ListEntriesRequest {
             start: start.0,
@@ -150,6 +156,7 @@ impl Source {
     ///
     /// # Errors
     /// See [`Source::newest_note`].
+    #[compiled_once]
     pub async fn notes(&self, after: TreeSize) -> Result<Vec<Bytes>, Error> {
         let after_size = after.0;
         let request = wire::ListCheckpointsRequest { after_size };
@@ -167,6 +174,7 @@ impl Source {
     ///
     /// # Errors
     /// See [`Source::newest_note`].
+    #[compiled_once]
     pub async fn values(&self, names: &[(String, [u8; 32])]) -> Result<Vec<Option<Bytes>>, Error> {
         let name = |(tenant, hash): &(String, [u8; 32])| wire::StoredValue {
             tenant: tenant.clone(),
@@ -193,6 +201,7 @@ impl Source {
     ///
     /// # Errors
     /// The last node's error if no node took the report. Nodes of 0.1.0 take none.
+    #[compiled_once]
     pub async fn report_backup(
         &self,
         created: Micros,

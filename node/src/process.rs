@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use candor_ledger::signature::SigningKeys;
+use candor_macros::compiled_once;
 use candor_proto::tls::{Tls, TlsFiles};
 use candor_storage::wrapping::KeyCommand;
+use futures::future::BoxFuture;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, reload};
@@ -228,6 +230,15 @@ pub async fn run_behind(
     settings: Settings,
     stop: impl Future<Output = ()> + Send,
 ) -> Result<(), ProcessError> {
+    run_node(gate, settings, Box::pin(stop)).await
+}
+
+#[compiled_once]
+async fn run_node(
+    gate: Option<WriteGate>,
+    settings: Settings,
+    stop: BoxFuture<'_, ()>,
+) -> Result<(), ProcessError> {
     let Settings {
         config,
         tokens,
@@ -296,6 +307,7 @@ pub fn open_survivor(config_file: &Path) -> Result<Survivor<RealEnv>, ProcessErr
 ///
 /// # Errors
 /// [`ProcessError::Silent`] if the node is unreachable or the request times out.
+#[compiled_once]
 pub async fn check_ready(config_file: &Path) -> Result<Option<String>, ProcessError> {
     let config = read_config(config_file)?;
     // Do not load the node's certificate files: while they are invalid, the node keeps serving with

@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::http::request::Parts;
 use candor_client::{Caller, Client, ClientBuilder, ConfigError, Connection, Error, find_config};
 use candor_journal::JournalOptions;
+use candor_macros::compiled_once;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
@@ -84,6 +85,7 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
+    #[compiled_once]
     pub(crate) async fn open(
         config: Settings,
         follow_ups: mpsc::Sender<FollowUp>,

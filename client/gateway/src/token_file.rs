@@ -4,12 +4,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use candor_client::Client;
+use candor_macros::compiled_once;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after the nodes have not confirmed a token, which they may not have yet.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Switches to each new token once the nodes accept it for the same tenant.
+#[compiled_once]
 pub(crate) async fn follow(client: Client, file: PathBuf) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use candor_client::{Client, Retries};
+use candor_macros::compiled_once;
 use candor_runtime::{Backoff, locked};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -86,18 +87,21 @@ impl Recorder {
 
     /// Checks whether the ledger accepts records. Without a recent result it probes with a cache
     /// lookup, and waits some seconds for a ledger that is busy or elects a leader.
+    #[compiled_once]
     pub async fn is_ready(&self) -> bool {
         !self.is_failing() && self.availability.wait(LONG_WAIT).await
     }
 
     /// Like [`Self::is_ready`], for a caller that rather goes on without the ledger than waits.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn is_responsive(&self) -> bool {
         !self.is_failing() && self.availability.wait(SHORT_WAIT).await
     }
 
     /// Returns what keeps records from the ledger, even while there are none. It appends no entry.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn health(&self) -> Health {
         let mut health = self.availability.health().await;
         health.problems.extend(*locked(&self.failure));
@@ -110,6 +114,7 @@ impl Recorder {
     }
 
     /// Drains the journal forever.
+    #[compiled_once]
     pub async fn run(&self) {
         let mut sender = self.sender.lock().await;
         let mut letters = DeadLetterManager::new(Arc::clone(&self.journal));

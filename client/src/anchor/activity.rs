@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use candor_ledger::entry::{Body, Entry, reserved};
 use candor_ledger::ids::Seq;
+use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::schema::field;
 
@@ -25,6 +26,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn has_activity(&self, entries: Range<Seq>) -> Result<bool, Error> {
         // Single reads, because reading a range would itself be recorded in the access trail.
         for seq in (entries.start.0..entries.end.0).rev() {
@@ -46,6 +48,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn last_activity(
         &self,
         from: Seq,

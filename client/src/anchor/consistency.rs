@@ -4,6 +4,7 @@ use candor_ledger::fingerprint::FieldError;
 use candor_ledger::head::Head;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::tree::{NodeHash, verify_consistency};
+use candor_macros::compiled_once;
 use candor_proto::audit_v1::{GetConsistencyRequest, GetConsistencyResponse};
 
 use crate::client::Client;
@@ -17,6 +18,7 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Unproven`] if they do not belong to one history. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn link_trees(&self, known: &Head, other: &Head) -> Result<Vec<NodeHash>, Error> {
         if known.origin != other.origin {
             let problem = format!("is of the log `{}`, not `{}`", other.origin, known.origin);
@@ -43,6 +45,7 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Rejected`] unless `1 <= old <= new <= the sealed size`. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn consistency_path(
         &self,
         old: TreeSize,

@@ -20,6 +20,7 @@ use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::tree::leaf_hash;
+use candor_macros::compiled_once;
 use tokio::time::Instant;
 
 use crate::client::Client;
@@ -92,6 +93,7 @@ impl Client {
     /// # Errors
     /// [`Error::NotWitnessed`] if [`AnchorOptions::wait`] runs out, and [`Error::Unproven`] if the
     /// ledger does not extend the evidence's or a saved checkpoint. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn anchor_evidence(
         &self,
         evidence: Evidence,
@@ -157,6 +159,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::anchor_evidence`].
+    #[compiled_once]
     pub async fn anchors_across(
         &self,
         checkpoint: &Head,
@@ -187,6 +190,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::anchor_evidence`].
+    #[compiled_once]
     pub async fn witnessed_heads(
         &self,
         checkpoint: &Head,
@@ -317,6 +321,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::link_trees`].
+    #[compiled_once]
     pub async fn links_of(
         &self,
         checkpoint: &Head,

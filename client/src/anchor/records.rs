@@ -10,6 +10,7 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::note::{Note, NoteSignature};
 use candor_ledger::text::{base64, parse_base64};
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -62,6 +63,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn store_head(
         &self,
         size: TreeSize,
@@ -83,6 +85,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn stored_heads(&self, limit: usize) -> Result<Vec<StoredHead>, Error> {
         let read = |recorded: &Recorded| {
             let record = &record_with_kind(recorded, reserved::HEAD)?.record;
@@ -101,6 +104,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn store_timestamp(
         &self,
         round: u64,
@@ -134,6 +138,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn last_timestamp(&self) -> Result<(u64, Option<StoredTimestamp>), Error> {
         let (next, _) = self.find_timestamp(Seq(u64::MAX), 1).await?;
         Ok((next, self.stored_timestamp(next - 1).await?))

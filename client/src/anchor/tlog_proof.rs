@@ -10,6 +10,7 @@ use candor_ledger::policy::Policy;
 use candor_ledger::proof::TlogProof;
 use candor_ledger::tree::{NodeHash, leaf_hash, verify_inclusion};
 use candor_ledger::witnessed_proof::WitnessedProof;
+use candor_macros::compiled_once;
 use tokio::time::Instant;
 
 use super::{AnchorOptions, HEAD_PAGES, POLL_INTERVAL, StoredHead};
@@ -25,6 +26,7 @@ impl Client {
     /// # Errors
     /// [`Error::NotWitnessed`] if no such head covers the entry, at once or after
     /// [`AnchorOptions::wait`]. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn tlog_proof(
         &self,
         seq: Seq,

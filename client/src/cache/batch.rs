@@ -7,6 +7,7 @@ use candor_ledger::digest::sha3_256_each;
 use candor_ledger::entry::{SemanticMatch, Subject};
 use candor_ledger::fingerprint::{FieldError, Fingerprint};
 use candor_ledger::ids::RequestId;
+use candor_macros::compiled_once;
 use candor_proto::cache_v1 as wire;
 
 use super::{finish_lookup, millis, semantic_to_wire, set_item};
@@ -43,6 +44,7 @@ impl Client {
     ///
     /// # Errors
     /// Fails before sending anything if a field is invalid. All other errors are reported per item.
+    #[compiled_once]
     pub async fn get_batch(
         &self,
         fields: &[&(dyn Fields + Sync)],
@@ -76,6 +78,7 @@ impl Client {
     /// # Errors
     /// Fails before sending anything if a field is invalid, or the client has an auditor's key. All
     /// other errors are reported per item.
+    #[compiled_once]
     pub async fn set_batch(
         &self,
         items: Vec<SetItem>,

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use candor_ledger::entry::{Entry, Subject, tenant};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_records::action::Observer;
 use candor_records::packing::KEY_ROLE;
 use candor_records::phrase::{Excerpt, Location, Phrase};
@@ -272,6 +273,7 @@ impl Client {
     /// # Errors
     /// See [`Client::read_content`].
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn read_excerpts(&self, hits: &[Hit]) -> Result<Vec<(Hit, Excerpt)>, Error> {
         let mut excerpts = Vec::new();
         for chunk in hits.chunks(CONCURRENT_CASES) {

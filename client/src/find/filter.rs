@@ -7,6 +7,7 @@ use candor_ledger::entry::Entry;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::observed_model_name;
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_records::schema::{RecordKind, field};
 use candor_records::view::Record;
 
@@ -193,6 +194,7 @@ impl Client {
     /// # Errors
     /// See [`Client::find_records`].
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn list_records(
         &self,
         filter: &RecordFilter,
@@ -242,6 +244,7 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn recent_kinds(&self) -> Result<BTreeSet<String>, Error> {
         let mut kinds = BTreeSet::new();
         let may_read = self.caller().await?.is_some_and(|caller| {

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
+use candor_macros::compiled_once;
 use candor_records::phrase::Phrase;
 use futures::FutureExt as _;
 use futures::future::RemoteHandle;
@@ -71,6 +72,7 @@ impl PhraseSearch {
     ///
     /// # Errors
     /// [`Error::Field`] if the token may not read contents. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn start(
         client: &Client,
         phrase: Phrase,
@@ -119,6 +121,7 @@ impl PhraseSearch {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn advance(&mut self) -> Result<bool, Error> {
         if self.has_all_hits() {
             return Ok(false);

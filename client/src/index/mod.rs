@@ -19,6 +19,7 @@ use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::leaf_hash;
 use candor_ledger::verify::Fault;
+use candor_macros::compiled_once;
 use candor_proto::audit_v1::{GetEntryRequest, GetEntryResponse};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -53,6 +54,7 @@ impl Client {
     /// [`Error::Rejected`] if there are too many matches, or if the tenant has keyed pseudonyms and
     /// this client has no key. The error of [`Client::pseudonyms`] if it lacks a registered key.
     /// [`Error::Unproven`] if the proofs do not hold. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn index_evidence(
         &self,
         query: &IndexQuery,
@@ -164,6 +166,7 @@ impl Client {
     /// # Errors
     /// [`Error::Rejected`] if the token may not read the entry.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn tenant_of_entry_as(&self, token: &str, seq: Seq) -> Result<String, Error> {
         let token = bearer(token)?;
         let send = |channel: NodeChannel, _| {
@@ -239,6 +242,7 @@ impl Client {
     /// # Errors
     /// See [`Client::anchors`].
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn outside_proofs(
         &self,
         checkpoint: &VerifiedCheckpoint,

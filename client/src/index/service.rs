@@ -6,6 +6,7 @@ use candor_ledger::expiry::ExpiryRecord;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{By, Name, ProvedExpiries, RunProof, shows_rules_4};
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Status};
@@ -87,6 +88,7 @@ impl Client {
     /// # Errors
     /// See [`Client::index_evidence`].
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn request_period_proof(
         &self,
         request: PeriodRequest,
@@ -105,6 +107,7 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn expiry_entries(
         &self,
         proofs: &[RunProof],
@@ -130,6 +133,7 @@ impl Client {
         Ok(seqs)
     }
 
+    #[compiled_once]
     async fn prove(
         &self,
         names: &[Name],

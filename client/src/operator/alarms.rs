@@ -1,5 +1,6 @@
 //! A node's status, with the stable codes of its alarms.
 
+use candor_macros::compiled_once;
 use candor_proto::cluster_v1::{GetStatusRequest, GetStatusResponse};
 use candor_proto::{AlarmCode, header};
 use tonic::Response;
@@ -32,6 +33,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::status`].
+    #[compiled_once]
     pub async fn status_with_alarms(&self) -> Result<NodeStatus, Error> {
         self.call(GetStatusRequest {}, async |mut client, request| {
             let response = client.get_status(request).await?;

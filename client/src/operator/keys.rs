@@ -1,6 +1,7 @@
 //! The requests that rotate the log keys: [`Operator::install_keys`] on every member, then
 //! [`Operator::rotate_keys`] on the leader. Each can be repeated.
 
+use candor_macros::compiled_once;
 use candor_proto::cluster_v1 as wire;
 use candor_proto::cluster_v1::key_service_client::KeyServiceClient;
 use candor_proto::unary::UnaryChannel;
@@ -15,6 +16,7 @@ impl Operator {
     /// # Errors
     /// See [`Operator::status`]. A node of an earlier release rejects all key requests with the code
     /// `UNIMPLEMENTED`.
+    #[compiled_once]
     pub async fn keys(&self) -> Result<wire::GetKeysResponse, Error> {
         let request = wire::GetKeysRequest {};
         self.call_keys(request, async |mut client, request| {
@@ -27,6 +29,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::keys`].
+    #[compiled_once]
     pub async fn install_keys(&self, request: wire::InstallKeysRequest) -> Result<(), Error> {
         self.call_keys(request, async |mut client, request| {
             client.install_keys(request).await
@@ -39,6 +42,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::keys`].
+    #[compiled_once]
     pub async fn test_keys(&self, keyset_id: [u8; 32]) -> Result<(), Error> {
         let keyset_id = keyset_id.to_vec().into();
         let request = wire::TestKeysRequest { keyset_id };
@@ -53,6 +57,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`Operator::keys`].
+    #[compiled_once]
     pub async fn rotate_keys(
         &self,
         request: wire::RotateKeysRequest,

@@ -8,6 +8,7 @@ use candor_ledger::receipt::Receipt;
 use candor_ledger::signature::KeySet;
 use candor_ledger::succession::PolicyFollower;
 use candor_ledger::verify::verify_checkpoint;
+use candor_macros::compiled_once;
 use candor_proto::cluster_v1::{GetPolicyRequest, GetPolicyResponse};
 
 use crate::anchor::AnchorOptions;
@@ -40,6 +41,7 @@ impl Client {
     /// # Errors
     /// [`Error::NotWitnessed`] if [`AnchorOptions::wait`] runs out, and [`Error::Unproven`] if the
     /// cluster's keys and members do not follow from the policy. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn update_policy(
         &self,
         anchors: &AnchorOptions,

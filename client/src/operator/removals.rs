@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use candor_ledger::ids::TreeSize;
+use candor_macros::compiled_once;
 use candor_proto::cluster_v1::{GetStatusRequest, GetStatusResponse};
 use candor_proto::header;
 use tonic::Response;
@@ -32,6 +33,7 @@ impl Client {
     /// # Errors
     /// Fails if no node answers.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn removal_progress(&self) -> Result<BTreeMap<u64, Option<RemovalProgress>>, Error> {
         let endpoints = &self.inner.endpoints;
         let mut nodes = BTreeMap::new();

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
+use candor_macros::compiled_once;
 use candor_proto::Effect;
 
 use crate::client::Client;
@@ -83,13 +84,14 @@ impl Client {
         if self.local_ledger().is_some() {
             return self.checkpoint(None).await.map(drop);
         }
-        Box::pin(self.read_barrier()).await
+        self.read_barrier().await
     }
 
     /// Makes everything recorded before this call visible to this client's later searches, which
     /// then skip lagging nodes. Appends a lookup and waits until it is sealed, which needs the right
     /// `read` or `audit`.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn read_barrier(&self) -> Result<(), Error> {
         let sentinel = Fingerprint(sha3_256(candor_proto::READ_BARRIER));
         let barrier = BARRIER.try_with(Cell::get).unwrap_or_default();

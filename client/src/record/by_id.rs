@@ -1,6 +1,7 @@
 //! Finds the records of calls by their IDs, or by the model that the provider named.
 
 use candor_ledger::rules::{id_name, observed_model_name};
+use candor_macros::compiled_once;
 
 use super::search::{NextPage, SearchPage, expand_searches, spellings};
 use crate::client::Client;
@@ -14,6 +15,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn find_by_id(&self, id: &str) -> Result<SearchPage, Error> {
         let search = |id: String| Search {
             trace_id: Some(id_name(&id)),
@@ -31,6 +33,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn find_by_observed_model(
         &self,
         name: &str,

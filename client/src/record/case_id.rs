@@ -7,6 +7,7 @@ use std::time::Duration;
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::name_problem;
 use candor_ledger::rules::id_name;
+use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::action::Link;
 use candor_records::names;
@@ -35,6 +36,7 @@ impl Client {
     /// # Errors
     /// Fails only while the ledger is unavailable.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn turn_cases(
         &self,
         turns: &BTreeSet<TurnId>,
@@ -75,6 +77,7 @@ impl Client {
     /// # Errors
     /// See [`Client::turn_cases`].
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn wait_for_turn_cases(
         &self,
         mut turns: BTreeSet<TurnId>,
@@ -105,14 +108,14 @@ impl Client {
         let turns = records
             .iter()
             .filter_map(|record| turn_of(&record.borrow().subject));
-        let cases = Box::pin(self.wait_for_turn_cases(turns.collect())).await?;
+        let cases = self.wait_for_turn_cases(turns.collect()).await?;
 
         for record in records {
             let record = record.borrow_mut();
             if let Some(case) = turn_of(&record.subject).and_then(|turn| cases.get(&turn)) {
                 record.subject = Subject::Decision(case.clone());
             } else if record.kind == RecordKind::Hold {
-                match Box::pin(self.case_to_hold(record)).await {
+                match self.case_to_hold(record).await {
                     Ok(Some(case)) => record.subject = Subject::Decision(case),
                     Err(error) if error.fault() == Fault::World => return Err(error),
                     // A token that may only append can still set a hold, and gets a warning.
@@ -124,6 +127,7 @@ impl Client {
     }
 
     /// Returns the other case that a hold's ID leads to. An erasure follows such an ID, so a hold must.
+    #[compiled_once]
     async fn case_to_hold(&self, hold: &NewRecord) -> Result<Option<String>, Error> {
         let Subject::Decision(id) = &hold.subject else {
             return Ok(None);
@@ -142,6 +146,7 @@ impl Client {
 
     /// Returns the case that the ID of a session, a trace or a response leads to, unless a case has that ID itself.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn case_behind(&self, id: &str) -> Result<Option<String>, Error> {
         let own = self.find_records(&by_decision(id.to_owned())).await?;
         let mut records = own
@@ -158,7 +163,7 @@ impl Client {
     #[doc(hidden)]
     pub async fn follow_case(&self, mut search: Search) -> Result<Search, Error> {
         if let Some(id) = &search.decision
-            && let Some(case) = Box::pin(self.case_behind(id)).await?
+            && let Some(case) = self.case_behind(id).await?
         {
             search.decision = Some(case);
         }
@@ -194,7 +199,7 @@ impl Client {
         let Some(turn) = TurnId::from_subject(text) else {
             return Ok(None);
         };
-        let mut cases = Box::pin(self.turn_cases(&BTreeSet::from([turn]))).await?;
+        let mut cases = self.turn_cases(&BTreeSet::from([turn])).await?;
         Ok(cases.remove(&turn).filter(|case| *case != turn.to_string()))
     }
 
@@ -213,6 +218,7 @@ impl Client {
     /// # Errors
     /// See [`Client::auditlog`].
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn case_trail(&self, subject: &Subject) -> Result<AuditTrail, Error> {
         let trail = self.auditlog(&subject.to_string()).await;
         let is_unknown = match &trail {

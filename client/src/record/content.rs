@@ -4,6 +4,7 @@ use candor_ledger::contents::export_request_id;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::{RequestId, Seq};
+use candor_macros::compiled_once;
 use candor_proto::record_v1 as wire;
 
 use super::find_content;
@@ -44,6 +45,7 @@ impl Client {
     /// [`Error::Rejected`] with `INVALID_FIELD` if the record has no such content or it was erased,
     /// which [`Error::is_erased`] tells apart.
     /// [`Error::NotOpened`] if it was encrypted with another tenant key.
+    #[compiled_once]
     pub async fn read_content(&self, record: Seq, role: &str) -> Result<RecordContent, Error> {
         if role == KEY_ROLE {
             let (_, key) = self.read_stored(record, role).await?;

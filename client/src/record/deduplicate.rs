@@ -6,6 +6,7 @@ use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::tenant::{self, KEY_FIELD};
 use candor_ledger::entry::{Body, Entry, Subject};
+use candor_macros::compiled_once;
 use candor_records::digests::Keyed;
 use candor_records::schema::{CaptureMethod, field};
 use futures::future::try_join_all;
@@ -80,6 +81,7 @@ impl Deduplicator {
 
     /// Like [`Deduplicator::find_duplicates`], for records that have passed the intake.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn find_parsed(&mut self, records: &[ParsedRecord]) -> Result<Vec<bool>, Error> {
         // A shipped log line is one record, whichever release mapped its fields.
         let by_source = |record: &NewRecord| {

@@ -6,6 +6,7 @@ use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Body, Subject, tenant};
 use candor_ledger::fingerprint::{FieldError, name_problem};
 use candor_ledger::ids::Seq;
+use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::lineage::{Follow, Lineage};
 use candor_records::schema::{CaptureMethod, RecordKind, field};
@@ -108,6 +109,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::run_erasure`].
+    #[compiled_once]
     pub async fn run_reviewed_erasure(
         &self,
         target: ErasureTarget<'_>,
@@ -200,6 +202,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn preview_erasure(
         &self,
         target: ErasureTarget<'_>,
@@ -243,6 +246,7 @@ impl Client {
 
     /// Lists what a report on a person leaves out, because no ID ties it to them.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn report_candidates(
         &self,
         person: &str,

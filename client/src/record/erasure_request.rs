@@ -12,6 +12,7 @@ use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::erasure_request::{DECISION, HASHED_DECISION, KIND, is_request};
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_records::names;
 use candor_records::settings::Retention;
 
@@ -354,6 +355,7 @@ impl Client {
     /// that the originals can expire. Returns the positions of all originals. Call it before their
     /// cases expire. It needs the same rights as an erasure.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn hash_erasure_requests(&self) -> Result<BTreeSet<Seq>, Error> {
         let all = ErasureRequest::find(self, Seq(0)..Seq(u64::MAX), |_| true).await?;
         let (hashed, originals): (Vec<_>, Vec<_>) =

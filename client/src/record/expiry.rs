@@ -4,6 +4,7 @@ use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::expiry::ExpiryRecord;
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 
 use super::erasure_request::{ErasureRequest, decision_targets, person_targets, unnamed_targets};
 use super::person::is_keyed;
@@ -16,6 +17,7 @@ use crate::response::recorded::Recorded;
 impl Client {
     /// Adds a list, a declaration, a removal or a confirmation. Needs the right `write`, and a role.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn record_expiry(
         &self,
         record: &ExpiryRecord,

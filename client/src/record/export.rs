@@ -8,6 +8,7 @@ use candor_ledger::entry::Entry;
 use candor_ledger::evidence::{EVIDENCE_LEN_MAX, EvidenceFile};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
+use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::view::Record;
 
@@ -43,6 +44,7 @@ impl Client {
     /// # Errors
     /// Fails if a content that is not erased cannot be read. See [`Client::read_content`] and
     /// [`Client::anchor_evidence`].
+    #[compiled_once]
     pub async fn evidence_with_contents(
         &self,
         subject: &str,
@@ -64,7 +66,7 @@ impl Client {
             .evidence(&[])
             .map_err(|error| FieldError::new("subject", format!("has no evidence: {error}")))?;
         let mut file = match anchors {
-            Some(anchors) => Box::pin(self.anchor_evidence(evidence, anchors)).await?,
+            Some(anchors) => self.anchor_evidence(evidence, anchors).await?,
             None => evidence.into(),
         };
         file.contents = exported.records;
@@ -77,6 +79,7 @@ impl Client {
     /// # Errors
     /// See [`Client::read_content`].
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn export_contents(
         &self,
         trail: &AuditTrail,

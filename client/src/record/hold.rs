@@ -8,6 +8,7 @@ use candor_ledger::entry::{Body, Entry, Subject, tenant};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::names;
 use candor_records::schema::{HoldAction, RecordFields, RecordKind, field};
@@ -78,6 +79,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::add_record`].
+    #[compiled_once]
     pub async fn set_hold(
         &self,
         subject: &Subject,
@@ -92,6 +94,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::add_record`].
+    #[compiled_once]
     pub async fn lift_hold(
         &self,
         subject: &Subject,
@@ -104,6 +107,7 @@ impl Client {
 
     /// Returns the first record of each hold that is in force, newest first.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn holds(&self) -> Result<Vec<Recorded>, Error> {
         let search = crate::Search {
             kind: Some(RecordKind::Hold.to_string()),
@@ -130,6 +134,7 @@ impl Client {
     /// Returns the warnings and waiting erasures for a `hold` record that was just sealed.
     ///
     /// The record is in the ledger, so a look-up that fails is one more warning and no error.
+    #[compiled_once]
     pub async fn describe_hold(&self, recorded: Recorded) -> HoldChange {
         let mut change = HoldChange {
             recorded,
@@ -147,6 +152,7 @@ impl Client {
 
     /// Like [`Client::describe_hold`], and repeats the change for the candidates of its case.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn finish_hold(&self, recorded: Recorded) -> HoldChange {
         let mut change = self.describe_hold(recorded).await;
         match Box::pin(candidates::repeat(self, &change.recorded.entry)).await {

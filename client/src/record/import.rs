@@ -9,6 +9,7 @@ use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::tenant::{self, KEY_FIELD, PERSONS_FIELD};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
+use candor_macros::compiled_once;
 use candor_records::label::Label;
 use candor_records::schema::{RecordKind, field};
 use candor_records::view::Record;
@@ -190,6 +191,7 @@ impl ImportCheck {
     /// # Errors
     /// [`KeyError::Missing`] if the ledger may have the rows under a key that the client lacks,
     /// unless that key is retired. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn load(&mut self, records: &[&NewRecord]) -> Result<(), Error> {
         if self.is_full() {
             self.rewind();

@@ -3,6 +3,7 @@
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 
 use super::search::NextPage;
 use crate::client::Client;
@@ -18,6 +19,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn find_newer(
         &self,
         search: &Search,

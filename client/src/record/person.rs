@@ -7,6 +7,7 @@ use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::{DigestAlgorithm, TaggedDigest, sha3_256};
 use candor_ledger::entry::tenant::{self, Register};
 use candor_ledger::fingerprint::{FieldError, name_problem};
+use candor_macros::compiled_once;
 use candor_records::names;
 
 use crate::client::Client;
@@ -175,6 +176,7 @@ impl Client {
     ///
     /// # Errors
     /// [`KeyError::Missing`] if the ring lacks a registered key. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn pseudonyms(&self, person: &str) -> Result<Vec<String>, Error> {
         let coverage = self.coverage(person).await?;
         Gap::ensure_no_missing_key(&coverage.gaps)?;

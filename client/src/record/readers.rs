@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::time::Micros;
 use candor_ledger::{batch_read, search_names};
+use candor_macros::compiled_once;
 
 use super::search::NextPage;
 use crate::client::Client;
@@ -30,6 +31,7 @@ impl Client {
     /// # Errors
     /// See [`Client::find_records`].
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn readers(&self, trail: &AuditTrail) -> Result<Vec<Reader>, Error> {
         let mut readers = BTreeMap::new();
         let mut add = |entry: &Entry| {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use candor_ledger::entry::tenant::{self, Change, Register, RegisteredKey};
+use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use tokio::time::Instant;
 
@@ -26,6 +27,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn register(&self) -> Result<Option<Register>, Error> {
         let state = self.inner.fetch_register(None).await?;
         Ok(state.can_register().then(|| state.register.clone()))
@@ -36,6 +38,7 @@ impl Client {
     /// # Errors
     /// [`Error::Key`] if it does not. See [`Error`] for the rest.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn check_writing_key(&self) -> Result<(), Error> {
         self.inner.ensure_writer()?;
         let state = self.inner.fetch_register(None).await?;
@@ -56,6 +59,7 @@ impl Client {
     ///
     /// # Errors
     /// [`KeyError::NoRegister`] if the ledger is too old. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn change_register(&self, change: Change) -> Result<Recorded, Error> {
         self.inner.ensure_writer()?;
         let state = self.inner.fetch_register(None).await?;
@@ -67,6 +71,7 @@ impl Client {
     }
 
     /// Like [`Self::admit`], but fails unless the register allows all of the writes.
+    #[compiled_once]
     pub(crate) async fn admit_all(
         &self,
         needs: &[WriteRequirements],

@@ -1,5 +1,6 @@
 //! Compares a model's results with what their cases already say, before they are recorded.
 
+use candor_macros::compiled_once;
 use candor_records::case::Case;
 use candor_records::privacy::ERASABLE_FIELDS_ROLE;
 use candor_records::repeats::{is_override, is_same};
@@ -28,6 +29,7 @@ impl Client {
     ///
     /// New IDs cost one search, and no wait for a seal. `are_known` says that some are not new.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn find_precedents(
         &self,
         records: &[NewRecord],

@@ -6,6 +6,7 @@ use candor_ledger::canonical::Object;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Subject, reserved};
 use candor_ledger::ids::RequestId;
+use candor_macros::compiled_once;
 use candor_proto::{ErrorCode, audit_v1, record_v1};
 
 use super::find_content;
@@ -28,6 +29,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn add_reserved(
         &self,
         subject: Subject,
@@ -50,6 +52,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn reserved_records(
         &self,
         subject: &Subject,
@@ -96,6 +99,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn reserved_content(&self, record: &Recorded, role: &str) -> Result<Bytes, Error> {
         let send = |channel: NodeChannel, id: RequestId| {
             let request = channel.request(record_v1::ReadContentRequest {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
+use candor_macros::compiled_once;
 use candor_records::retraction::{self, ENTRIES_FIELD, KIND};
 use candor_records::schema::field;
 use candor_records::schema_of;
@@ -28,6 +29,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn retracted_among(&self, entries: &[&Entry]) -> Result<BTreeSet<Seq>, Error> {
         let mut entries = entries.to_vec();
         entries.retain(|entry| !retraction::is_binding(entry));
@@ -88,6 +90,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`]. Some of the records may have been retracted before the error.
+    #[compiled_once]
     pub async fn retract_records(
         &self,
         entries: &[&Entry],
@@ -135,6 +138,7 @@ impl Client {
 
     /// Returns all results of each search, newest first, with few calls.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn find_each(&self, searches: &[Search]) -> Result<Vec<Vec<Recorded>>, Error> {
         let mut results = Vec::with_capacity(searches.len());
         for searches in searches.chunks(SEARCHES_MAX) {

@@ -1,6 +1,7 @@
 //! Reads and changes the tenant's roles.
 
 use candor_ledger::rules::roles::{self, RoleChange, Roles};
+use candor_macros::compiled_once;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -14,6 +15,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn roles(&self) -> Result<Roles, Error> {
         let records = self.role_records().await?;
         Ok(Roles::of(records.iter().map(|record| &record.entry)))
@@ -24,6 +26,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn change_role(&self, change: &RoleChange) -> Result<Recorded, Error> {
         self.inner.ensure_writer()?;
         let record = NewRecord {

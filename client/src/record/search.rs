@@ -10,6 +10,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::rules::{self, Index};
 use candor_ledger::search_names;
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_proto::audit_v1::Proof;
 use candor_proto::{ErrorCode, record_v1 as wire};
 use candor_records::names;
@@ -188,6 +189,7 @@ impl Client {
     /// # Errors
     /// [`Error::Key`] if the search is for a person, and the client lacks a key that the tenant has
     /// registered. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn find_records(&self, search: &Search) -> Result<SearchPage, Error> {
         let searches = self.searches(search).await?;
         self.find_more(&NextPage::new(searches)).await
@@ -198,6 +200,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::find_records`].
+    #[compiled_once]
     pub async fn find_in_period(
         &self,
         search: &Search,
@@ -234,6 +237,7 @@ impl Client {
 
     /// Like [`Client::find_before`], for the entries that occurred in a period, if one is given.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn find_in_period_before(
         &self,
         search: &Search,
@@ -275,6 +279,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn find_more(&self, page: &NextPage) -> Result<SearchPage, Error> {
         let mut next = page.clone().with_page_size(PAGE_SIZE);
         for cursors in next.cursors.chunks_mut(REQUESTS_MAX) {
@@ -313,6 +318,7 @@ impl Client {
     }
 
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn find_all(&self, search: &Search) -> Result<Vec<Recorded>, Error> {
         self.find_rest(NextPage::new(self.searches(search).await?))
             .await
@@ -464,6 +470,7 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn find_newest(
         &self,
         searches: Vec<Search>,

@@ -2,6 +2,7 @@
 
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::rules::settings;
+use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::settings::{Section, Settings};
 
@@ -27,6 +28,7 @@ impl Client {
     /// Records a revision of a section, and waits until it is sealed. [`Self::settings`] then tells
     /// whether it took effect. Needs the same rights as [`Self::change_role`].
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn record_setting(
         &self,
         section: Section,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Body, Subject};
+use candor_macros::compiled_once;
 use candor_records::schema::RecordKind;
 
 use crate::client::Client;
@@ -20,6 +21,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`]. A read that a node rejects is an error, unless the content was erased.
+    #[compiled_once]
     pub async fn story(&self, subject: &Subject, with_contents: bool) -> Result<Story, Error> {
         let trail = self.case_trail(subject).await?;
         self.story_of(trail, with_contents).await
@@ -32,6 +34,7 @@ impl Client {
     /// # Errors
     /// See [`Client::story`].
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn story_after(&self, earlier: AuditTrail) -> Result<Story, Error> {
         let trail = self.extend_trail(earlier).await?;
         self.story_of(trail, false).await

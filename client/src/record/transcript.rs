@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::ids::Seq;
+use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::schema::field;
 use candor_records::transcript::{self, Builder, Content, Transcript, UNREADABLE_PREFIX, role};
@@ -29,6 +30,7 @@ impl Client {
     /// # Errors
     /// See [`Client::story`].
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn read_transcript(
         &self,
         story: &mut Story,

@@ -11,6 +11,7 @@ use candor_ledger::entry::Subject;
 use candor_ledger::entry::tenant::PERSONS_FIELD;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use tokio::time::Instant;
 
@@ -107,6 +108,7 @@ impl ErasureGuard {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn refresh(&mut self, since: Micros) -> Result<(), Error> {
         let is_due = Instant::now() >= self.next_refresh;
         if !is_due && (self.is_denied || since >= self.horizon) {
@@ -139,6 +141,7 @@ impl ErasureGuard {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn erased_roles(
         &mut self,
         record: &WaitingRecord,
@@ -186,6 +189,7 @@ impl ErasureGuard {
     ///
     /// # Errors
     /// See [`Error`]. After `PERMISSION_DENIED`, the record in question is no longer watched.
+    #[compiled_once]
     pub async fn settle(&mut self) -> Result<(), Error> {
         let Some(since) = self.added.iter().map(|(record, _)| record.since).min() else {
             return Ok(());
@@ -219,6 +223,7 @@ impl ErasureGuard {
     /// # Errors
     /// See [`settle`](Self::settle).
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn settle_covered(&mut self) -> Result<(), Error> {
         let added = std::mem::take(&mut self.added);
         let is_covered = added
@@ -229,7 +234,7 @@ impl ErasureGuard {
             return Ok(());
         }
 
-        Box::pin(self.client.read_barrier()).await?;
+        self.client.read_barrier().await?;
         self.next_refresh = Instant::now();
         self.settle().await
     }

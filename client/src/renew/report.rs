@@ -4,6 +4,7 @@ use candor_ledger::anchoring::OutsideProofs;
 use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::head::Head;
 use candor_ledger::ids::Seq;
+use candor_macros::compiled_once;
 use candor_report::{Bundle, Span};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -18,6 +19,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::renew_index_evidence`].
+    #[compiled_once]
     pub async fn renew_report(
         &self,
         page: &str,

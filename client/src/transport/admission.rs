@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use candor_ledger::entry::tenant::{self, Register};
 use candor_ledger::fingerprint::FieldError;
+use candor_macros::compiled_once;
 use candor_proto::record_v1::{GetRegisterRequest, GetRegisterResponse};
 use tokio::time::Instant;
 
@@ -22,6 +23,7 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Inner {
     /// Asks a node for the register. The result is the cached `Arc` if nothing has changed.
+    #[compiled_once]
     pub(crate) async fn fetch_register(
         &self,
         deadline: Option<Instant>,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use candor_ledger::entry::{Entry, Op, Subject};
 use candor_ledger::ids::{RequestId, Seq};
+use candor_macros::compiled_once;
 use candor_proto::audit_v1 as wire;
 use candor_proto::audit_v1::get_receipt_request::Entry as EntrySelector;
 use tokio::time::Instant;
@@ -74,6 +75,7 @@ impl Inner {
 
     /// Waits until the deadline for the requested seal. A committed entry stays committed, so if
     /// the seal does not arrive, the entry is returned without it.
+    #[compiled_once]
     pub(crate) async fn wait_for_seal(
         &self,
         recorded: Recorded,

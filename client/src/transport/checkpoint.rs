@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use candor_ledger::ids::TreeSize;
 use candor_ledger::tree::{NodeHash, verify_consistency};
+use candor_macros::compiled_once;
 use candor_proto::audit_v1::{CheckpointProof, GetConsistencyRequest};
 
 use crate::error::VerificationError;
@@ -54,6 +55,7 @@ impl Inner {
     ///
     /// The result may be older than the latest stored checkpoint, but never older than the one
     /// known when the request was sent.
+    #[compiled_once]
     pub(crate) async fn verify_checkpoint(
         &self,
         channel: &NodeChannel,

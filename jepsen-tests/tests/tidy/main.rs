@@ -14,8 +14,11 @@ mod idioms;
 mod links;
 mod modules;
 
-/// The workspace crates that each workspace crate may have as normal dependencies.
+/// The workspace crates that each workspace crate may have as normal dependencies, beside
+/// `candor-macros`.
 const DIRECTION: &[(&str, &[&str])] = &[
+    ("candor-macros", &[]),
+    ("candor-ledger-tests", &[]),
     ("candor-mock-upstream", &["candor-runtime"]),
     ("candor-proto", &[]),
     ("candor-store", &["candor-storage"]),
@@ -286,7 +289,7 @@ fn dependencies_point_one_way() {
             let on = dependency["name"].as_str().unwrap();
             let normal = dependency["kind"].is_null();
             assert!(
-                !normal || !allowed.contains_key(on) || may.contains(&on),
+                !normal || !allowed.contains_key(on) || may.contains(&on) || on == "candor-macros",
                 "`{name}` must not depend on `{on}`"
             );
         }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
+use candor_macros::compiled_once;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{Error, ObjectStore, ObjectStoreExt as _, PutMode};
@@ -96,6 +97,7 @@ impl Archive {
         not(feature = "s3"),
         expect(unused_variables, reason = "only a bucket has versions")
     )]
+    #[compiled_once]
     pub async fn remove_old_versions(
         &self,
         name: &str,
@@ -130,6 +132,7 @@ impl Archive {
         not(feature = "s3"),
         expect(clippy::unused_async, reason = "only a bucket is asked")
     )]
+    #[compiled_once]
     pub async fn is_locked(&self) -> anyhow::Result<bool> {
         match &self.0 {
             Location::Directory(_) => Ok(false),

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context as _, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
+use candor_macros::compiled_once;
 use md5::{Digest as _, Md5};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::client::{
@@ -181,6 +182,7 @@ impl Bucket {
 
     /// Lists every version and delete marker directly below the prefix, by name and then by age,
     /// oldest first.
+    #[compiled_once]
     pub async fn versions(&self) -> anyhow::Result<Vec<Version>> {
         self.list_versions("").await
     }
@@ -336,6 +338,7 @@ impl Bucket {
     ///
     /// # Errors
     /// Fails if the bucket does not tell, as when the request is denied.
+    #[compiled_once]
     pub async fn is_locked(&self) -> anyhow::Result<bool> {
         let retention = self.default_retention().await?;
         Ok(retention.is_some_and(|retention| retention.mode == "COMPLIANCE"))

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
+use candor_macros::compiled_once;
 use object_store::azure::AzureConfigKey;
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::path::Path;
@@ -121,6 +122,7 @@ impl Remote {
 
 impl Versioned {
     /// Visits the versions of the objects whose names begin with `start`.
+    #[compiled_once]
     pub(crate) async fn visit(&self, start: &str, visit: Visitor<'_>) -> anyhow::Result<()> {
         match self {
             Self::Azure(container) => container.visit_versions(start, visit).await,
@@ -129,6 +131,7 @@ impl Versioned {
     }
 
     /// Returns the versions and delete markers of one object, the oldest first.
+    #[compiled_once]
     pub(crate) async fn versions_of(&self, name: &str) -> anyhow::Result<Vec<Version>> {
         let mut versions = Vec::new();
         match self {

@@ -224,7 +224,6 @@ fn the_attestation_of_the_script_verifies() {
 }
 
 /// Checks the Rust secret keys against the script's.
-#[cfg(feature = "sign")]
 mod sign {
     use candor_ledger::entry::{Attestation, Subject, Verdict};
     use candor_ledger::signature::{AttestKey, CosignerKey, SigningKeys};

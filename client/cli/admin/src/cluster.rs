@@ -6,6 +6,7 @@ use anyhow::bail;
 use candor_client::operator::messages::GetStatusResponse;
 use candor_client::{Client, Environment, Operator, TlsFiles};
 use candor_ledger::policy::Policy;
+use candor_macros::compiled_once;
 use tokio::time::Instant;
 
 /// Timeout for probing a node that may be down.
@@ -70,6 +71,7 @@ impl Cluster {
 
     /// Connects to the nodes for their lists of tokens and tenants. Those come without proofs, so
     /// the leader's own policy will do.
+    #[compiled_once]
     pub async fn admin_client(&self) -> anyhow::Result<Client> {
         let leader = self.leader().await?;
         let policy = Policy::parse(&leader.policy().await?)?;
@@ -106,6 +108,7 @@ impl Cluster {
     }
 
     /// Returns the status from the first reachable node.
+    #[compiled_once]
     pub async fn status(&self) -> anyhow::Result<GetStatusResponse> {
         let mut last_error = anyhow::anyhow!("no node address was given");
         for address in &self.nodes {
@@ -118,11 +121,13 @@ impl Cluster {
     }
 
     /// Connects to the leader, waiting for an election if necessary.
+    #[compiled_once]
     pub async fn leader(&self) -> anyhow::Result<Operator> {
         Ok(self.find_leader().await?.1)
     }
 
     /// Like [`Cluster::leader`], and also returns the leader's address.
+    #[compiled_once]
     pub async fn find_leader(&self) -> anyhow::Result<(String, Operator)> {
         let deadline = Instant::now() + self.timeout;
         loop {

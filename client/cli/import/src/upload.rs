@@ -16,6 +16,7 @@ use candor_client::{
     PreparedRecords, WaitFor,
 };
 use candor_ledger::ids::Seq;
+use candor_macros::compiled_once;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -73,6 +74,7 @@ impl From<Error> for Interruption {
 }
 
 /// Imports the files. If the summary has questions, nothing was added.
+#[compiled_once]
 pub async fn upload(
     client: &Client,
     inputs: Arc<[Input]>,

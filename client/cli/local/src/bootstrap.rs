@@ -8,6 +8,7 @@ use candor_ledger::entry::{ClusterId, Former, Genesis, LogKeys, Member, Params};
 use candor_ledger::ids::NodeId;
 use candor_ledger::rules::RULES_NEWEST;
 use candor_ledger::signature::KeySet;
+use candor_macros::compiled_once;
 
 /// Stores the genesis body on every node, then starts Raft on the first.
 ///
@@ -25,6 +26,7 @@ pub async fn bootstrap(
 ///
 /// # Errors
 /// Fails if a node rejects a step.
+#[compiled_once]
 pub async fn bootstrap_replacing(
     operators: &[Operator],
     keys: &KeySet,

@@ -15,6 +15,7 @@ use candor_ledger::note::{Note, VerifierKey};
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::succession::PolicyFollower;
+use candor_macros::compiled_once;
 
 mod comments;
 
@@ -59,6 +60,7 @@ impl std::fmt::Display for Recovery {
 }
 
 /// Follows the receipts of all changes, which need not be verified.
+#[compiled_once]
 pub async fn follow_cluster(
     cluster: &Source,
     trusted: &Policy,

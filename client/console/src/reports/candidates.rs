@@ -80,7 +80,7 @@ impl<'c> CandidateReader<'c> {
             results: Vec::new(),
             contents: BTreeMap::new(),
         };
-        let mut transcript = Box::pin(self.client.read_transcript(&mut story, None, 0)).await?;
+        let mut transcript = self.client.read_transcript(&mut story, None, 0).await?;
         SystemPrompts::take_from(&mut transcript);
         Ok(transcript)
     }

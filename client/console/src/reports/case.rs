@@ -97,7 +97,7 @@ impl CaseDetails {
         shown: &[&Entry],
     ) -> anyhow::Result<()> {
         let seqs = shown.iter().map(|entry| entry.seq).collect();
-        let exported = Box::pin(client.export_contents(trail, &seqs)).await?;
+        let exported = client.export_contents(trail, &seqs).await?;
         if let Some(failure) = exported.failures.first() {
             self.warnings.push(format!(
                 "the report lacks contents of `{}`: {failure}",

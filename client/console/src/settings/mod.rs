@@ -135,7 +135,9 @@ impl Change {
         self.require_current_base(&before)?;
 
         let value = to_canonical(&self.value);
-        let recorded = Box::pin(client.record_setting(self.section, self.base + 1, value)).await?;
+        let recorded = client
+            .record_setting(self.section, self.base + 1, value)
+            .await?;
         let seq = recorded.seq();
 
         // Somebody else may have recorded the same revision since the check above.
@@ -190,7 +192,9 @@ pub(crate) async fn confirm_retention(
     );
 
     let record = ExpiryRecord::Confirmation(revision);
-    let recorded = Box::pin(client.record_expiry(&record, ChangeOptions::default())).await?;
+    let recorded = client
+        .record_expiry(&record, ChangeOptions::default())
+        .await?;
     Ok((revision, recorded.seq()))
 }
 

@@ -1,10 +1,12 @@
 //! The SQL engine, which queries the replica's segments and its in-memory tail.
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use candor_ledger::entry::Entry;
+use candor_macros::compiled_once;
 use datafusion::arrow::array::{Array as _, AsArray as _, RecordBatch};
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{
@@ -41,6 +43,7 @@ pub(crate) mod window;
 use crate::governance::Summaries;
 use crate::replica::Snapshot;
 use crate::replica::rows::schema;
+use planner::Statement;
 use segments::Segments;
 pub(crate) use segments::seq_condition;
 
@@ -99,7 +102,9 @@ pub(crate) struct Tables {
     unapproved_loaded: OnceCell<()>,
     expired_loaded: OnceCell<()>,
     reads_loaded: OnceCell<()>,
-    context: SessionContext,
+    /// A trait object, because the compiler would otherwise walk through all of the engine's types
+    /// for each future that holds the tables, to prove that it is `Send`.
+    context: Box<dyn Borrow<SessionContext> + Send + Sync>,
     limits: Limits,
     permits: Arc<Semaphore>,
 }
@@ -130,6 +135,7 @@ impl Engine {
 
     /// Registers the tables, optionally restricted to a tenant and a scope. The scope does not
     /// apply to `lifecycle`.
+    #[compiled_once]
     pub(crate) async fn tables(
         &self,
         snapshot: &Snapshot,
@@ -221,7 +227,7 @@ impl Engine {
             unapproved_loaded: OnceCell::new(),
             expired_loaded: OnceCell::new(),
             reads_loaded: OnceCell::new(),
-            context,
+            context: Box::new(context),
             limits: self.limits,
             permits: Arc::clone(&self.permits),
         })
@@ -229,6 +235,10 @@ impl Engine {
 }
 
 impl Tables {
+    fn context(&self) -> &SessionContext {
+        (*self.context).borrow()
+    }
+
     /// Returns whether the replica lacks the ledger's first entries.
     pub(crate) fn is_pruned(&self) -> bool {
         self.snapshot.first.0 != 0
@@ -246,6 +256,7 @@ impl Tables {
     }
 
     /// Like [`Self::query`], for a long statement whose parts have passed it separately.
+    #[compiled_once]
     pub(crate) async fn query_composed(
         &self,
         sql: &str,
@@ -257,10 +268,8 @@ impl Tables {
     }
 
     /// Runs a statement within the limits.
-    async fn collect(
-        &self,
-        statement: impl Future<Output = datafusion::common::Result<DataFrame>> + Send + 'static,
-    ) -> anyhow::Result<Vec<RecordBatch>> {
+    #[compiled_once]
+    async fn collect(&self, statement: Statement) -> anyhow::Result<Vec<RecordBatch>> {
         let execution = async {
             let _permit = self.permits.acquire().await?;
             let mut result = planner::start(statement).await?;
@@ -331,13 +340,13 @@ impl Tables {
 
     /// Adds a table that was computed outside SQL.
     pub(crate) fn register(&self, name: &str, rows: RecordBatch) -> anyhow::Result<()> {
-        self.context.register_batch(name, rows)?;
+        self.context().register_batch(name, rows)?;
         Ok(())
     }
 
     /// Like [`Self::register`], for a table that may exist already.
     pub(crate) fn replace(&self, name: &str, rows: RecordBatch) -> anyhow::Result<()> {
-        self.context.deregister_table(name)?;
+        self.context().deregister_table(name)?;
         self.register(name, rows)
     }
 
@@ -347,10 +356,10 @@ impl Tables {
         sql: &str,
         params: Vec<(String, String)>,
         max_rows: Option<usize>,
-    ) -> impl Future<Output = datafusion::common::Result<DataFrame>> + Send + use<> {
-        let context = self.context.clone();
+    ) -> Statement {
+        let context = self.context().clone();
         let sql = sql.to_owned();
-        async move {
+        Box::pin(async move {
             let read_only = SQLOptions::new()
                 .with_allow_ddl(false)
                 .with_allow_dml(false)
@@ -368,7 +377,7 @@ impl Tables {
                 plan = plan.limit(0, max_rows)?;
             }
             Ok(plan)
-        }
+        })
     }
 }
 

@@ -7,6 +7,7 @@ use std::cell::RefCell;
 use std::sync::{Arc, Weak};
 
 use anyhow::{Context as _, anyhow};
+use candor_macros::compiled_once;
 use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::common::{DataFusionError, Result, plan_err};
 use datafusion::execution::{SendableRecordBatchStream, SessionState};
@@ -14,10 +15,14 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::optimizer::{Optimizer, OptimizerConfig, OptimizerRule};
 use datafusion::physical_plan::execute_stream;
 use datafusion::prelude::DataFrame;
+use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::guard::STACK_BYTES;
+
+/// A future that builds a query.
+pub(super) type Statement = BoxFuture<'static, Result<DataFrame>>;
 
 /// Limits the planning threads, including those that have not noticed a timeout yet.
 static THREADS: Semaphore = Semaphore::const_new(16);
@@ -60,9 +65,8 @@ pub(super) fn rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
 }
 
 /// Plans the query that `statement` builds, and starts it.
-pub(super) async fn start(
-    statement: impl Future<Output = Result<DataFrame>> + Send + 'static,
-) -> anyhow::Result<SendableRecordBatchStream> {
+#[compiled_once]
+pub(super) async fn start(statement: Statement) -> anyhow::Result<SendableRecordBatchStream> {
     let permit = THREADS.acquire().await?;
 
     // This is dropped with the future, which tells the thread that nobody waits.

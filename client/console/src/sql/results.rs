@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use datafusion::arrow::array::{
     ArrayRef, AsArray as _, BooleanArray, Int64Array, RecordBatch, StringArray, UInt64Array,
 };
@@ -32,6 +33,7 @@ struct ReviewRows {
 impl Tables {
     /// Registers the tables if a statement names one. Other statements need not wait until every
     /// case is judged, and that wait does not count towards a time limit.
+    #[compiled_once]
     pub(super) async fn load_results_for(&self, sql: &str) -> anyhow::Result<()> {
         let sql = sql.to_ascii_lowercase();
         if sql.contains(REVIEWS) || sql.contains(REQUIRED) {
@@ -91,9 +93,9 @@ impl Tables {
 
     async fn load_reads(&self) -> anyhow::Result<()> {
         for function in reads::functions() {
-            self.context.register_udf(function);
+            self.context().register_udf(function);
         }
-        let view = self.context.sql(reads::VIEW).await?;
+        let view = self.context().sql(reads::VIEW).await?;
         self.register_view_in_scope(READS, view, "record_seq").await
     }
 
@@ -124,7 +126,7 @@ impl Tables {
 
     /// Registers a table, without the rows that are outside a report's scope.
     async fn register_in_scope(&self, name: &str, rows: RecordBatch) -> anyhow::Result<()> {
-        let table = self.context.read_batch(rows)?;
+        let table = self.context().read_batch(rows)?;
         self.register_view_in_scope(name, table, "seq").await
     }
 
@@ -135,11 +137,11 @@ impl Tables {
         mut table: DataFrame,
         seq: &str,
     ) -> anyhow::Result<()> {
-        if self.context.table_exist(SCOPE_TABLE)? {
-            let scope = self.context.table(SCOPE_TABLE).await?;
+        if self.context().table_exist(SCOPE_TABLE)? {
+            let scope = self.context().table(SCOPE_TABLE).await?;
             table = table.join(scope, JoinType::LeftSemi, &[seq], &["seq"], None)?;
         }
-        self.context.register_table(name, table.into_view())?;
+        self.context().register_table(name, table.into_view())?;
         Ok(())
     }
 

@@ -9,10 +9,11 @@ use datafusion::functions_aggregate::expr_fn::count;
 use datafusion::logical_expr::{Expr, LogicalPlan, cast};
 use datafusion::prelude::{DataFrame, lit};
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, ready};
+use futures::future::ready;
 use tokio::time::timeout;
 
 use super::names::{NAME_COLUMNS, as_typed};
+use super::planner::Statement;
 use super::{Tables, guard, number};
 
 /// A page is shown without the total if counting fails or takes longer.
@@ -71,7 +72,7 @@ impl Tables {
 
         let plan = self.plan(&source);
         let filter = window.filter.to_owned();
-        let batches = self.collect(async move {
+        let statement = Box::pin(async move {
             let plan = plan.await?;
             match plan.logical_plan() {
                 LogicalPlan::Analyze(_) | LogicalPlan::Explain(_) | LogicalPlan::Show(_) => {
@@ -80,7 +81,7 @@ impl Tables {
                 _ => apply_sort(apply_filter(plan, &filter)?, sort)?.limit(skip, Some(rows)),
             }
         });
-        let batches = batches.await?;
+        let batches = self.collect(statement).await?;
         if known_total.is_some() {
             return Ok((batches, known_total));
         }
@@ -113,33 +114,27 @@ impl Tables {
         let plan = self.plan(&source);
         let filter = window.filter.to_owned();
         let sort = window.sort;
-        self.collect(async move { apply_sort(apply_filter(plan.await?, &filter)?, sort) })
-            .await
+        let statement = async move { apply_sort(apply_filter(plan.await?, &filter)?, sort) };
+        self.collect(statement.boxed()).await
     }
 
-    fn plan(&self, source: &Source<'_>) -> BoxFuture<'static, Result<DataFrame>> {
+    fn plan(&self, source: &Source<'_>) -> Statement {
         match source {
             Source::Sql(sql, params)
             | Source::Counted { sql, params, .. }
-            | Source::Excerpt { sql, params, .. } => {
-                self.statement(sql, params.clone(), None).boxed()
-            }
-            Source::Rows(rows) => ready(self.context.read_batch(rows.clone())).boxed(),
+            | Source::Excerpt { sql, params, .. } => self.statement(sql, params.clone(), None),
+            Source::Rows(rows) => ready(self.context().read_batch(rows.clone())).boxed(),
         }
     }
 
     /// Returns a plan whose column `total` is the number of rows that match a filter.
-    fn count_plan(
-        &self,
-        source: &Source<'_>,
-        filter: &str,
-    ) -> BoxFuture<'static, Result<DataFrame>> {
+    fn count_plan(&self, source: &Source<'_>, filter: &str) -> Statement {
         if let Source::Counted {
             count_sql, params, ..
         } = source
             && filter.is_empty()
         {
-            return self.statement(count_sql, params.clone(), None).boxed();
+            return self.statement(count_sql, params.clone(), None);
         }
 
         let plan = self.plan(source);

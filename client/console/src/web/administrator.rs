@@ -62,10 +62,13 @@ impl Console {
         }
 
         if !holds_role {
-            Box::pin(client.change_role(&RoleChange::grant(Role::Administer, &caller.actor)))
+            client
+                .change_role(&RoleChange::grant(Role::Administer, &caller.actor))
                 .await?;
         }
-        Box::pin(client.change_role(&RoleChange::grant(Role::Approve, &caller.actor))).await?;
+        client
+            .change_role(&RoleChange::grant(Role::Approve, &caller.actor))
+            .await?;
         Ok(())
     }
 

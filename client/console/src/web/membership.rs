@@ -157,7 +157,7 @@ pub(super) async fn update_roles(
     changes.extend(missing.map(|role| RoleChange::grant(*role, actor)));
 
     for change in &changes {
-        Box::pin(console.change_role(change)).await?;
+        console.change_role(change).await?;
     }
     Ok(())
 }

@@ -314,7 +314,7 @@ impl Cache {
         }
 
         let subject = Subject::Fingerprint(self.client.fingerprint(&slot.key)?).to_string();
-        let trail = match Box::pin(self.client.auditlog(&subject)).await {
+        let trail = match self.client.auditlog(&subject).await {
             Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {
                 return Ok(false);
             }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use candor_client::Client;
 use candor_ledger::digest::sha3_256;
+use candor_macros::compiled_once;
 use tokio_util::sync::CancellationToken;
 
 use crate::copies::CopyResolver;
@@ -47,6 +48,7 @@ impl Journals {
     }
 
     /// Sends the records of the journals that no process has.
+    #[compiled_once]
     pub(super) async fn send_abandoned(self, client: Client, exiting: CancellationToken) {
         let paths = (0..u32::MAX).map(|number| self.path(number));
         for path in paths.take_while(|path| path.exists()) {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use candor_client::Client;
 use candor_ledger::entry::Subject;
+use candor_macros::compiled_once;
 use prometheus_client::metrics::family::Family;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -147,6 +148,7 @@ pub async fn serve_stdio(
 }
 
 /// Relays until the server has exited, and journals the calls that it left without a result.
+#[compiled_once]
 async fn run_server(
     settings: &StdioSettings,
     sink: Sink,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Request, header};
 use bytes::Bytes;
+use candor_macros::compiled_once;
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -35,6 +36,7 @@ struct InternalCaller<'a> {
 }
 
 /// Works through the queue for ever, always with the latest settings.
+#[compiled_once]
 pub(crate) async fn run_follow_ups(
     latest: watch::Receiver<Arc<Gateway>>,
     mut queue: mpsc::Receiver<FollowUp>,

@@ -2,6 +2,7 @@
 
 use candor_ledger::entry::{Body, Entry, Op, Subject};
 use candor_ledger::ids::RequestId;
+use candor_macros::compiled_once;
 use candor_proto::{ErrorCode, record_v1 as wire};
 use candor_records::names;
 use futures::future::join_all;
@@ -46,6 +47,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn erase(
         &self,
         subject: &Subject,
@@ -78,6 +80,7 @@ impl Client {
     /// Like [`Client::erase`] for each value, with commands and seals that they share. Returns the
     /// outcomes in the same order. If a whole batch fails, the later values get its error unsent.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn erase_many(
         &self,
         values: &[ValueToErase],

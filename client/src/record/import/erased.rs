@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::schema::field;
 use futures::future::try_join_all;
@@ -152,6 +153,7 @@ impl ImportCheck {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn redact(&mut self, records: &mut [NewRecord]) -> Result<Vec<bool>, Error> {
         if records.is_empty() {
             return Ok(Vec::new());

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
+use candor_macros::compiled_once;
 use candor_records::schema::RecordKind;
 use candor_records::{names, retraction};
 
@@ -81,6 +82,7 @@ impl Client {
     /// It checks only sealed ones, because a search may miss the decision of any other. The records
     /// are in the ledger, so a search that is denied or fails is no error.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn check_outcomes(&self, added: &[Recorded]) -> Option<String> {
         let is_outcome = |entry: &Entry| kind_of(entry) == Some(RecordKind::Outcome.name());
         let subjects: BTreeSet<_> = added

@@ -11,6 +11,7 @@ use candor_ledger::canonical::{Object, Value};
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::packing::Form;
 use candor_records::schema::{CaptureMethod, field};
@@ -105,6 +106,7 @@ impl Packer {
     }
 
     /// Like [`Client::add_records`], but packs the contents if the ledger's rules allow it.
+    #[compiled_once]
     pub async fn add_records(
         &mut self,
         records: Vec<ParsedRecord>,

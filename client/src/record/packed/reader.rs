@@ -8,6 +8,7 @@ use bytes::Bytes;
 use candor_ledger::contents::piece::{DEPTH_MAX, Piece};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
+use candor_macros::compiled_once;
 use candor_records::packing::Form;
 use zeroize::Zeroizing;
 
@@ -72,6 +73,7 @@ impl ContentReader {
     ///
     /// # Errors
     /// See [`Client::read_content`].
+    #[compiled_once]
     pub async fn read(&mut self, record: Seq, role: &str) -> Result<StoredContent, Error> {
         let mut chain = Vec::new();
         let mut content = None;
@@ -110,6 +112,7 @@ impl ContentReader {
     ///
     /// # Errors
     /// See [`Error`].
+    #[compiled_once]
     pub async fn prefetch(
         &mut self,
         access: Access<'_>,

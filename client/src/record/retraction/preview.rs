@@ -7,6 +7,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_records::retraction::is_binding;
 use candor_records::schema::{RecordKind, field};
 use candor_records::view::Record;
@@ -64,6 +65,7 @@ impl Client {
     /// # Errors
     /// [`Error::Field`] if any part of the target names no record that can be retracted, which is
     /// probably a typing error. See [`Error`] for the rest.
+    #[compiled_once]
     pub async fn preview_retraction(
         &self,
         target: &RetractionTarget,

@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, Read};
 
-use super::table::{HEADER_WITHIN, IfShort, Table, clean, find_header};
+use super::table::{HEADER_WITHIN, ShortRows, Table, clean, find_header};
 use super::{Layout, ROW_BYTES_MAX, Sink, invalid, row_too_long};
 use crate::mapping::Mapper;
 
@@ -55,15 +55,15 @@ pub(super) fn read(
     while reader.read_record(&mut record).map_err(into_io)? {
         let check = reader.get_mut();
         let line = check.next_row_line(header_index + 1);
-        let if_short = if mapper.mapping().reject_short_rows == Some(true) {
-            IfShort::Reject
+        let short_rows = if mapper.mapping().reject_short_rows == Some(true) {
+            ShortRows::Reject
         } else if check.is_cut {
-            IfShort::RejectAsCut
+            ShortRows::RejectAsCut
         } else {
-            IfShort::CheckTypes
+            ShortRows::CheckTypes
         };
 
-        if let Some(row) = table.row(line, cells(&record), if_short)
+        if let Some(row) = table.row(line, cells(&record), short_rows)
             && sink(row, layout).is_break()
         {
             break;

@@ -68,7 +68,7 @@ pub(super) fn clean(cell: &str) -> String {
 
 /// What becomes of a row with fewer cells than the header.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum IfShort {
+pub(super) enum ShortRows {
     /// A worksheet gives each cell its column, so the row lacks only its end.
     Accept,
     /// In CSV, any cell may be the missing one.
@@ -102,13 +102,18 @@ impl Table {
     pub(super) fn learn_types(&mut self, rows: impl Iterator<Item = Vec<String>>) {
         let mut ahead = Self::new(self.header.clone());
         for cells in rows.take_while(|cells| !self.is_header(cells)) {
-            ahead.row(0, cells, IfShort::CheckTypes);
+            ahead.row(0, cells, ShortRows::CheckTypes);
         }
         self.types = ahead.types;
     }
 
     /// Returns `None` for an empty row or a repeated header.
-    pub(super) fn row(&mut self, line: u64, cells: Vec<String>, if_short: IfShort) -> Option<Row> {
+    pub(super) fn row(
+        &mut self,
+        line: u64,
+        cells: Vec<String>,
+        short_rows: ShortRows,
+    ) -> Option<Row> {
         if cells.iter().all(String::is_empty) {
             return None;
         }
@@ -126,7 +131,7 @@ impl Table {
             return None;
         }
 
-        let is_short = if_short == IfShort::CheckTypes && self.types.missing(&cells) > 0;
+        let is_short = short_rows == ShortRows::CheckTypes && self.types.missing(&cells) > 0;
         let columns = if std::mem::take(&mut self.is_first) && is_units(&cells) {
             Err("it is a row of units, not a decision".to_owned())
         } else if is_totals(&cells, self.is_below_digits) {
@@ -135,7 +140,7 @@ impl Table {
             self.is_below_digits = cells
                 .first()
                 .is_some_and(|cell| cell.contains(char::is_numeric));
-            self.check_length(&cells, if_short)
+            self.check_length(&cells, short_rows)
                 .map(|()| self.name_cells(cells))
         };
         Some(Row {
@@ -165,7 +170,7 @@ impl Table {
     }
 
     /// Fails if the cells cannot be matched with the header's names.
-    fn check_length(&mut self, cells: &[String], if_short: IfShort) -> Result<(), String> {
+    fn check_length(&mut self, cells: &[String], short_rows: ShortRows) -> Result<(), String> {
         let len = cells.len();
         let expected = self.header.len();
         let mismatch = || format!("the row has {len} cells, but the header has {expected}");
@@ -177,21 +182,21 @@ impl Table {
             return Err(mismatch());
         }
 
-        if if_short == IfShort::CheckTypes {
+        if short_rows == ShortRows::CheckTypes {
             self.types.observe(cells);
         }
         if !is_short {
             return Ok(());
         }
 
-        match if_short {
-            IfShort::Accept => Ok(()),
-            IfShort::Reject => Err(mismatch()),
-            IfShort::RejectAsCut => Err(format!(
+        match short_rows {
+            ShortRows::Accept => Ok(()),
+            ShortRows::Reject => Err(mismatch()),
+            ShortRows::RejectAsCut => Err(format!(
                 "{}, and the file may be cut off: if the row is complete, end it with a line break",
                 mismatch()
             )),
-            IfShort::CheckTypes => {
+            ShortRows::CheckTypes => {
                 let shifted = self.types.find_shifted(cells);
                 match shifted.and_then(|index| self.header.get(index)) {
                     None => Ok(()),

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use calamine::{DataRef, Reader as _, SheetVisible, Xlsx};
 
-use super::table::{HEADER_WITHIN, IfShort, Table, clean, find_header};
+use super::table::{HEADER_WITHIN, ShortRows, Table, clean, find_header};
 use super::{
     FILE_BYTES_MAX, Layout, ROW_BYTES_MAX, RunLimit, Sink, check_size, invalid, row_too_long,
 };
@@ -70,7 +70,7 @@ pub(super) fn read(file: &File, mapper: &Mapper, sink: &mut Sink<'_>) -> io::Res
         if index <= header_index + 1 {
             return ControlFlow::Continue(());
         }
-        match table.row(line, cells, IfShort::Accept) {
+        match table.row(line, cells, ShortRows::Accept) {
             Some(row) => sink(row, Layout::default()),
             None => ControlFlow::Continue(()),
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::{Request, Version};
+use candor_macros::compiled_once;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
@@ -67,16 +68,30 @@ async fn run(
     protocols: Protocols,
     stop: impl Future<Output = ()>,
 ) {
+    let stopping = CancellationToken::new();
+    let stop = async {
+        stop.await;
+        stopping.cancel();
+    };
+    tokio::join!(stop, serve_until(listener, tls, app, protocols, &stopping));
+}
+
+#[compiled_once]
+async fn serve_until(
+    listener: TcpListener,
+    tls: Option<Acceptor>,
+    app: Router,
+    protocols: Protocols,
+    stopping: &CancellationToken,
+) {
     let app = app.layer(MapRequestLayer::new(body::with_timeout));
     let tls = tls.map(Arc::new);
-    let mut stop = pin!(stop);
     let connections = TaskTracker::new();
-    let stopping = CancellationToken::new();
 
     loop {
         let stream = tokio::select! {
             stream = accept(&listener) => stream,
-            () = &mut stop => break,
+            () = stopping.cancelled() => break,
         };
         let stopping = stopping.child_token();
         connections.spawn(serve_connection(
@@ -89,7 +104,6 @@ async fn run(
     }
 
     drop(listener);
-    stopping.cancel();
     connections.close();
     let _ = tokio::time::timeout(SHUTDOWN_GRACE, connections.wait()).await;
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
+use candor_macros::compiled_once;
 
 use super::Storage;
 
@@ -38,6 +39,7 @@ impl Storage {
     /// Writes, reads, replaces, lists, locks and deletes a file. A request that the location does
     /// not answer is a failure.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn probe(&self) -> anyhow::Result<Probed> {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?;
         let file = format!("{FOLDER}/{}-{}", now.as_nanos(), std::process::id());

@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use candor_macros::compiled_once;
 
 use super::{Kind, Storage};
 #[cfg(feature = "s3")]
@@ -76,6 +77,7 @@ impl Storage {
     /// not tell whether it does.
     ///
     /// Call it after a write, whose response shows whether the bucket has versions.
+    #[compiled_once]
     pub async fn purge(&self, file: &str) -> anyhow::Result<Option<String>> {
         #[cfg(feature = "s3")]
         if let Some(store) = self.versioned() {
@@ -125,6 +127,7 @@ impl Storage {
 
     /// Replaces a file, and removes its older versions. Returns the reason if the bucket keeps one.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn overwrite(&self, file: &str, bytes: Bytes) -> anyhow::Result<Option<String>> {
         self.write(file, bytes.clone()).await?;
 
@@ -139,6 +142,7 @@ impl Storage {
 
     /// Returns for how long a file is still locked, or `None` if it has no lock.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn locked_for(&self, file: &str) -> anyhow::Result<Option<Duration>> {
         #[cfg(feature = "s3")]
         if let Some(store) = self.versioned() {
@@ -151,6 +155,7 @@ impl Storage {
 
     /// Locks files for at least as long as the file `model` is locked, in their order.
     #[doc(hidden)]
+    #[compiled_once]
     pub async fn lock_like(&self, model: &str, files: &[&str]) -> anyhow::Result<()> {
         #[cfg(feature = "s3")]
         if let Some(store) = self.versioned()

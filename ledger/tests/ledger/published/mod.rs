@@ -24,6 +24,6 @@ fn outside_cases(file: &str, expected: usize) -> Vec<Value> {
 fn outside_folder() -> PathBuf {
     match std::env::var_os("CANDOR_VECTORS") {
         Some(folder) => folder.into(),
-        None => Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/vectors"),
+        None => Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/vectors"),
     }
 }

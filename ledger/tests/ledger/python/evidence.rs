@@ -94,10 +94,7 @@ fn spoil_line(evidence: &mut Evidence, at: usize) {
 }
 
 fn run(python: &str, evidence: &Path, policy: &Path) -> Output {
-    let script = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/tests/vectors/verify_evidence.py"
-    );
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/vectors/verify_evidence.py");
     Command::new(python)
         .arg(script)
         .args([evidence, policy])

@@ -27,7 +27,7 @@ fn the_independent_verifiers_follow_a_witnessed_rotation_and_refuse_a_fork() {
             ("verify_evidence.py", ["evidence.json", "policy"]),
             ("verify_export.py", ["policy", "export"]),
         ] {
-            let script = format!("{}/tests/vectors/{script}", env!("CARGO_MANIFEST_DIR"));
+            let script = format!("{}/vectors/{script}", env!("CARGO_MANIFEST_DIR"));
             let mut command = Command::new(python());
             let output = command
                 .arg(script)

@@ -6,6 +6,7 @@ use std::time::Duration;
 use candor_client::Client;
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_runtime::now;
 use futures::future::{FutureExt as _, LocalBoxFuture, join_all};
 use reqwest::Url;
@@ -78,6 +79,7 @@ pub async fn run(cluster: &Cluster, options: &Options<'_>) -> Report {
 
 /// Like [`run`]. A ledger's directory needs no further node and no witness, but a current backup.
 #[doc(hidden)]
+#[compiled_once(not_send)]
 pub async fn run_for(
     directory: Option<&Directory>,
     cluster: &Cluster,

@@ -11,6 +11,7 @@ use candor_client::Config;
 use candor_ledger::entry::reserved;
 use candor_ledger::policy::Policy;
 use candor_ledger::signing::HeadKey;
+use candor_macros::compiled_once;
 use candor_node::principal::Right;
 use candor_services::files::read_text;
 use candor_services::secrets::{fill_random, read_secret, write_secret};
@@ -74,6 +75,7 @@ fn address(folder: &DevDirectory, offset: u16) -> String {
 
 impl Anchoring {
     /// Writes the keys and configurations that are missing. The cluster must be initialized.
+    #[compiled_once]
     pub(super) async fn prepare(
         folder: &DevDirectory,
         cluster: &Cluster,
@@ -107,6 +109,7 @@ impl Anchoring {
 
     /// Runs both until the future is dropped. The cluster serves without them, so a failure of the
     /// anchor is only reported, and the watcher is restarted.
+    #[compiled_once]
     pub(super) async fn run(mut self, reporter: &dyn Reporter) -> anyhow::Result<Infallible> {
         self.watcher.spawn()?;
 

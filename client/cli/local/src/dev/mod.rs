@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use candor_gateway::{CacheMode, Price};
+use candor_macros::compiled_once;
 use tokio::sync::oneshot;
 
 use crate::Cluster;
@@ -197,6 +198,7 @@ impl<'a> Dev<'a> {
 
     /// Starts the nodes, initializes a new cluster, and loads the sample and runs the demo if
     /// requested.
+    #[compiled_once]
     async fn start(&mut self) -> anyhow::Result<()> {
         self.cluster.start_all().await.map_err(with_log_tail)?;
         if !self.folder.is_initialized() {

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use candor_macros::compiled_once;
 use candor_runtime::Backoff;
 use candor_services::human::HumanDuration;
 use tokio::time::Instant;
@@ -23,6 +24,7 @@ const STABLE_AFTER: Duration = Duration::from_mins(1);
 ///
 /// # Errors
 /// Fails if the operating system cannot report a process's exit status.
+#[compiled_once]
 pub(crate) async fn supervise_all(
     cluster: &mut Cluster,
     reporter: &dyn Reporter,

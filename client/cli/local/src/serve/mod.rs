@@ -13,6 +13,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use candor_client::LedgerDirectory;
 use candor_gateway::Settings;
+use candor_macros::compiled_once;
 use candor_runtime::stop_signal;
 use candor_services::anchor::Destination;
 use candor_services::backup::{Location, status};
@@ -161,6 +162,7 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
 }
 
 /// The owner of an existing backup has chosen its place for a backup without keys.
+#[compiled_once]
 async fn create_key_for_new_backup(location: &str) -> anyhow::Result<()> {
     if Path::new(layout::RECIPIENT).exists() || Path::new(layout::RECOVERY_KEY).exists() {
         return Ok(());

@@ -12,6 +12,7 @@ use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::ClusterId;
 use candor_ledger::rules::RULES_NEWEST;
 use candor_ledger::signature::SigningKeys;
+use candor_macros::compiled_once;
 use candor_node::env::gate::WriteGate;
 use candor_node::process;
 use candor_services::secrets::read_secret;
@@ -83,6 +84,7 @@ pub(super) async fn run_during(
     outcome
 }
 
+#[compiled_once]
 async fn make_ready(address: &str, gate: WriteGate) -> anyhow::Result<Node> {
     let cluster = Cluster {
         nodes: vec![address.to_owned()],

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use candor_client::{DirectoryLock, LedgerDirectory};
+use candor_macros::compiled_once;
 use candor_runtime::stop_signal;
 
 use super::node::{self, Node};
@@ -63,6 +64,7 @@ pub async fn run_on_demand(directory: &Path, log_to: impl FnOnce(File)) -> anyho
     Ok(())
 }
 
+#[compiled_once]
 async fn serve(directory: &LedgerDirectory, node: &Node) -> anyhow::Result<()> {
     let stop = stop_signal()?;
     let is_writer = node.gate.is_open() || writing::has_unfinished_work();

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, bail, ensure};
 use candor_client::{Client, DirectoryLock, LedgerDirectory};
 use candor_ledger::policy::Policy;
+use candor_macros::compiled_once;
 use candor_node::process;
 use candor_services::backup::keys::{Files, RecoveryKey};
 use candor_services::backup::{self, Branches, DirectoryId, Location, Progress, RestoreRequest};
@@ -44,6 +45,7 @@ pub struct Restored {
 }
 
 /// Restores a directory. Like a server, it takes over its process.
+#[compiled_once(not_send)]
 pub async fn restore(options: &RestoreOptions, progress: Progress<'_>) -> anyhow::Result<Restored> {
     Location::open(&options.location, None, false)?;
     let location = super::backup::open(&options.location)?;

@@ -9,6 +9,7 @@ use std::{fs, io};
 use candor_admin::init::quoted;
 use candor_client::LedgerDirectory;
 use candor_client::operator::AlarmCode;
+use candor_macros::compiled_once;
 use candor_services::anchor::{self, Destination, DirectoryBackup};
 use candor_services::backup::keys::Owner;
 use candor_services::backup::{self, DirectoryId, Location};
@@ -35,6 +36,7 @@ pub(super) enum Mode {
 }
 
 /// Waits until the node wants to write, and then opens its gate or refuses.
+#[compiled_once]
 pub(super) async fn decide(node: &Node) -> anyhow::Result<()> {
     if Path::new(LedgerDirectory::READ_ONLY).exists() {
         let message = "the ledger's directory is read-only, and this would be recorded, as reads of contents are";
@@ -157,6 +159,7 @@ pub(super) async fn with_anchor(
 }
 
 /// Follows the clock, and tells the user what nobody would find in a log.
+#[compiled_once]
 async fn watch(node: &Node, mode: Mode) -> std::convert::Infallible {
     let started = Instant::now();
     let mut was_ahead = false;

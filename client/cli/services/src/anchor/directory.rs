@@ -8,6 +8,7 @@ use std::{fs, io};
 
 use anyhow::bail;
 use candor_client::Client;
+use candor_macros::compiled_once;
 use candor_node::env::gate::WriteGate;
 use candor_storage::file;
 use tokio::time::{sleep, timeout};
@@ -123,6 +124,7 @@ fn store_problem(path: &Path, problem: Option<&str>) -> io::Result<()> {
 }
 
 /// Waits until the backup has all of the closed ledger, and none of what that has erased.
+#[compiled_once]
 async fn copy_the_rest(backup: &Backup, client: &Client) -> anyhow::Result<()> {
     let size = client.existing_checkpoint().await?.size();
     let started = Instant::now();

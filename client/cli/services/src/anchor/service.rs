@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, bail, ensure};
 use candor_client::Client;
 use candor_ledger::entry::reserved;
+use candor_macros::compiled_once;
 use candor_storage::file;
 use futures::future::{BoxFuture, FusedFuture as _, FutureExt as _};
 use prometheus_client::registry::Registry;
@@ -234,6 +235,7 @@ async fn run_once(tasks: Vec<BoxFuture<'static, bool>>) -> anyhow::Result<()> {
     Ok(())
 }
 
+#[compiled_once]
 async fn run_forever(
     tasks: Vec<BoxFuture<'static, bool>>,
     config: &Config,

@@ -7,6 +7,7 @@ use candor_ledger::expiry::hashes_of;
 use candor_ledger::ids::Seq;
 use candor_ledger::note::Note;
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 
 use super::checkpoints::ParsedCheckpoint;
 use super::damage::{DamagedFile, catch_damage};
@@ -31,6 +32,7 @@ pub(super) enum OtherHistory {
 
 /// Returns whether a branch has all `size` entries of a cluster, and goes on after them.
 #[doc(hidden)]
+#[compiled_once]
 pub async fn is_ahead(branch: &Location, cluster: &Source, size: u64) -> anyhow::Result<bool> {
     let manifest = ManifestState::find(&branch.storage)
         .await?
@@ -55,6 +57,7 @@ pub async fn is_ahead(branch: &Location, cluster: &Source, size: u64) -> anyhow:
 /// Checks that a branch has every file that a restore needs, without reading them all. Returns the
 /// time of the cluster's oldest record that it lacks.
 #[doc(hidden)]
+#[compiled_once]
 pub async fn oldest_missing(branch: &Location, cluster: &Source) -> anyhow::Result<Option<Micros>> {
     let storage = &branch.storage;
     let mut manifest = ManifestState::find(storage).await?.require(storage)?;

@@ -18,6 +18,7 @@ use std::path::{Component, Path, PathBuf};
 use age::pq::{Identity, Recipient};
 use age::secrecy::ExposeSecret as _;
 use anyhow::{Context as _, anyhow, ensure};
+use candor_macros::compiled_once;
 use tokio::sync::Mutex;
 use zeroize::Zeroizing;
 
@@ -80,6 +81,7 @@ impl RecoveryKey {
     }
 
     /// Decrypts the sets in a branch, newest first. There is at least one.
+    #[compiled_once]
     pub async fn open(&self, branch: &Location) -> anyhow::Result<Vec<Files>> {
         let names = branch.list_with_deleted(FOLDER).await?.unwrap_or_default();
         ensure!(

@@ -3,6 +3,7 @@
 //! Each function calls `progress` with the number of entries audited so far, and their total.
 
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_storage::Storage;
 
 use self::published::ManifestState;
@@ -94,6 +95,7 @@ pub struct Status {
 }
 
 /// Reads a backup's status, or returns `None` if no run has completed.
+#[compiled_once]
 pub async fn status(storage: &Storage) -> anyhow::Result<Option<Status>> {
     let published = ManifestState::find(storage).await?;
     if published.manifest.is_none() {
@@ -103,6 +105,7 @@ pub async fn status(storage: &Storage) -> anyhow::Result<Option<Status>> {
 }
 
 /// Reads a backup's status and its generations, oldest first.
+#[compiled_once]
 pub async fn list(storage: &Storage) -> anyhow::Result<(Status, Vec<Generation>)> {
     let manifest = ManifestState::find(storage).await?.require(storage)?;
     Ok((manifest.status(), manifest.generations))

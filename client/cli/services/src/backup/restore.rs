@@ -14,6 +14,7 @@ use candor_ledger::entry::{Body, Entry};
 use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_node::cluster::continuation::{Continuation, LostValue};
 use candor_node::cluster::redo::Redo;
 use candor_node::cluster::restore::Restore;
@@ -78,6 +79,7 @@ pub struct Restored {
 /// and revocations of the later ones.
 ///
 /// Data is audited as it is written, and the directory becomes valid only when the audit completes.
+#[compiled_once(not_send)]
 pub async fn restore(
     location: &Location,
     policy: &Policy,
@@ -89,6 +91,7 @@ pub async fn restore(
 
 /// Like [`restore`], for practice. The ledger will say so, and cannot be backed up to `location`.
 #[doc(hidden)]
+#[compiled_once(not_send)]
 pub async fn restore_as_drill(
     location: &Location,
     policy: &Policy,

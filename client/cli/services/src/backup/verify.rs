@@ -7,6 +7,7 @@ use candor_ledger::entry::Entry;
 use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::{Fault, Outcome};
+use candor_macros::compiled_once;
 
 use super::audit::{Audit, NotProved, references};
 use super::branches::Branches;
@@ -32,6 +33,7 @@ pub struct Verified {
 }
 
 /// Audits the branch of a backup that the policy is for, and checks each stored output against its entry.
+#[compiled_once(not_send)]
 pub async fn verify(
     location: &Location,
     policy: &Policy,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{anyhow, ensure};
 use candor_client::{Client, RangeItem, RangeReader, VerifiedCheckpoint};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_macros::compiled_once;
 use tokio::time::Instant;
 
 use super::cursor::{Cursor, CursorFile};
@@ -48,8 +49,9 @@ impl<'a> FeedRunner<'a> {
     }
 
     /// Runs until a signal or an error, or with `--once` until the latest checkpoint.
+    #[compiled_once(not_send)]
     pub(super) async fn run(
-        mut self,
+        &mut self,
         sink: Sink,
         file: Option<CursorFile>,
         stored: Option<Cursor>,

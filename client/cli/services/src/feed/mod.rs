@@ -172,7 +172,7 @@ pub async fn run(
         (None, None) => Sink::Stdout(Box::new(stdout)),
     };
 
-    let runner = FeedRunner::new(client, options, Shutdown::after(stop), &report);
+    let mut runner = FeedRunner::new(client, options, Shutdown::after(stop), &report);
     runner.run(sink, file, stored).await
 }
 

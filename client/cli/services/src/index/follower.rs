@@ -12,6 +12,7 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{Builder, Cover, IndexError};
 use candor_ledger::replay::ReadEntry;
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_storage::index::Directory;
 use prometheus_client::metrics::counter::Counter;
@@ -104,6 +105,7 @@ impl Indexer {
 
     /// Brings the index up to date and returns its runs. The work goes on if the caller gives up,
     /// so that a request with a short timeout cannot keep a long merge from ever finishing.
+    #[compiled_once]
     pub(super) async fn refresh(self: &Arc<Self>, freshness: Freshness) -> anyhow::Result<Cover> {
         let indexer = Arc::clone(self);
         let refresh = async move {

@@ -117,7 +117,7 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
             .build()?
             .with_permanent_fields(&mapping.permanent);
         let upload = candor_import::upload(&client, inputs.into(), args.choices(), &reporter);
-        print::summary(&Box::pin(upload).await?, output)
+        print::summary(&upload.await?, output)
     })
 }
 

@@ -158,7 +158,7 @@ pub(crate) async fn unreached(snapshot: &Snapshot, client: &Client) -> Option<Un
 }
 
 async fn on_nodes(client: &Client, removal: Seq) -> Unreached {
-    let nodes = match Box::pin(client.removal_progress()).await {
+    let nodes = match client.removal_progress().await {
         Ok(nodes) => nodes,
         Err(error) => {
             return Unreached {

@@ -26,7 +26,7 @@ impl Trails {
     pub(super) async fn story(&self, client: &Client, subject: &Subject) -> Result<Story, Error> {
         let earlier = self.0.lock().take(&subject.to_string());
         let story = match earlier {
-            Some((trail, _)) => Box::pin(client.story_after(trail)).await?,
+            Some((trail, _)) => client.story_after(trail).await?,
             None => Box::pin(client.story(subject, false)).await?,
         };
         self.keep(&story.trail);

@@ -225,7 +225,7 @@ async fn change_roles(
             (true, false) => RoleChange::revoke(*role, &member.actor),
             _ => continue,
         };
-        Box::pin(client.change_role(&change)).await?;
+        client.change_role(&change).await?;
     }
     Ok(())
 }

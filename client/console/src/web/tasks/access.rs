@@ -136,7 +136,7 @@ pub(super) async fn page(
     let mut unnamed = None;
     let (candidates, gaps) = if let Some(person) = person {
         let may_read = Frame::current().may_read_contents();
-        Box::pin(user.client.report_candidates(person, may_read)).await?
+        user.client.report_candidates(person, may_read).await?
     } else {
         unnamed = candidates::unnamed_share(&view.tables).await?;
         Default::default()

@@ -271,7 +271,7 @@ async fn grant_expiry_if_needed(
     }
 
     let grant = RoleChange::grant(Role::Expire, caller.actor.as_str());
-    Box::pin(administrator.change_role(&grant)).await?;
+    administrator.change_role(&grant).await?;
     Ok(Some(caller.actor))
 }
 

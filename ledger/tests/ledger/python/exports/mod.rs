@@ -112,10 +112,7 @@ fn judged<'a>(
 
 fn start(python: &str, cases: &[Case], policy: &Policy, place: &Path) -> Child {
     std::fs::write(place.join("policy"), policy.to_text()).unwrap();
-    let script = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/tests/vectors/verify_export.py"
-    );
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/vectors/verify_export.py");
     let mut command = Command::new(python);
     command.arg(script).arg("policy").current_dir(place);
     for (at, case) in cases.iter().enumerate() {

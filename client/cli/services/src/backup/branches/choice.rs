@@ -6,6 +6,7 @@ use anyhow::bail;
 use candor_ledger::entry::{Body, Entry, MemberChange};
 use candor_ledger::policy::Policy;
 use candor_ledger::recovery::Recoveries;
+use candor_macros::compiled_once;
 
 use super::{Branch, Branches, MAIN, last_restore, name_at, name_of};
 use crate::recovery::{FollowedPolicy, follow};
@@ -73,6 +74,7 @@ impl Branches {
 
     /// Chooses the branch that was last in use, for a restore that trusts them all. Fails if it may
     /// be a copy beside which the real ledger went on.
+    #[compiled_once]
     pub async fn in_use(&self) -> anyhow::Result<&Branch> {
         let mut used = Vec::new();
         for branch in self.all() {

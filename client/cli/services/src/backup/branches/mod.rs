@@ -18,6 +18,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::recovery::{Recoveries, Recovery};
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 
 use super::checkpoints::ParsedCheckpoint;
 use super::continuity::ends_of;
@@ -58,6 +59,7 @@ pub struct Branch {
 
 impl Branches {
     /// Reads the list. A branch that is damaged keeps no other from being used.
+    #[compiled_once]
     pub async fn read(root: &Location) -> anyhow::Result<Self> {
         let listed = names(root).await?.unwrap_or_default();
         let mut later = Vec::new();

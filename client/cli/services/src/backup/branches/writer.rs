@@ -2,6 +2,7 @@
 
 use candor_client::Source;
 use candor_ledger::receipt::Receipt;
+use candor_macros::compiled_once;
 
 use super::{Branches, LIST, MAIN, encode_changes, folder, last_restore, name_of, names};
 use crate::backup::checkpoints::ParsedCheckpoint;
@@ -98,12 +99,14 @@ fn origin(checkpoint: &ParsedCheckpoint) -> Option<&[u8]> {
 
 /// Opens the branch of a cluster's own history.
 #[doc(hidden)]
+#[compiled_once]
 pub async fn own_branch(root: &Location, cluster: &Source) -> anyhow::Result<Location> {
     OwnBranch::find(root, cluster).await?.open(root, false)
 }
 
 /// Returns whether the cluster has the last entry of the backup, or `None` if the backup does not
 /// show which that is. No signature is checked.
+#[compiled_once]
 pub async fn is_continued(location: &Location, cluster: &Source) -> anyhow::Result<Option<bool>> {
     let location = &match own_branch(location, cluster).await {
         Err(error) if error.is::<OtherHistory>() => return Ok(Some(false)),

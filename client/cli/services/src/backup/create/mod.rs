@@ -17,6 +17,7 @@ use anyhow::{Context as _, bail};
 use candor_client::{Config, TlsFiles};
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 
 use self::cluster::{CALL_TIMEOUT, Cluster};
 use self::schedule::DueCheck;
@@ -110,6 +111,7 @@ pub(super) struct PublishedBut {
 }
 
 /// Adds a generation for the cluster's latest checkpoint to the backup.
+#[compiled_once(not_send)]
 pub async fn create(
     settings: &Config,
     tls: Option<TlsFiles>,
