@@ -178,7 +178,10 @@ impl Ledger {
 
         let outcomes = apply(&mut cluster, &[Item::Client(request)], false);
         assert!(
-            matches!(outcomes[..], [Outcome::Answered(_)]),
+            matches!(
+                outcomes[..],
+                [Outcome::Answered(_) | Outcome::ContentRead(_)]
+            ),
             "{outcomes:?}"
         );
     }
