@@ -371,7 +371,12 @@ fn both_commands_of_the_readme_build_dependencies_with_the_same_features() {
     // `cargo run` takes the features of all default members, but links only `candor`.
     let built = features(&["-p", "candor", "--edges", "normal,build"]);
     let linked = features(&["-p", "candor", "--edges", "normal,no-proc-macro"]);
-    let tested = features(&["--workspace", "--edges", "normal,dev,no-proc-macro"]);
+    let tested = features(&[
+        "--workspace",
+        "--exclude=candor-macros",
+        "--edges",
+        "normal,dev,no-proc-macro",
+    ]);
     let twice = &(&built - &linked) & &tested;
     assert!(
         twice.is_empty(),

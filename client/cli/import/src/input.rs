@@ -11,7 +11,8 @@ use candor_ledger::escape::escaped;
 use candor_records::file::{Container, FILE_BYTES_MAX, Layout, Row, RowReader};
 use candor_records::{MappedRow, Mapper, Mapping};
 
-use crate::summary::LISTED_MAX;
+/// The rows that are listed with their problem. Any more are only counted, to bound memory.
+pub(crate) const LISTED_MAX: usize = 10_000;
 
 /// A file whose structure is valid, and whose column formats are known.
 pub struct Input {

@@ -10,10 +10,7 @@ use candor_ledger::ids::Seq;
 use candor_records::Ambiguity;
 
 use crate::Reporter;
-use crate::input::Input;
-
-/// The rows that are listed with their problem. Any more are only counted, to bound memory.
-pub(crate) const LISTED_MAX: usize = 10_000;
+use crate::input::{Input, LISTED_MAX};
 
 /// Distinct notes. A file could otherwise cause one for each row.
 const NOTES_MAX: usize = 40;

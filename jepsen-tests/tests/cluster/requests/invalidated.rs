@@ -16,7 +16,7 @@ use candor_proto::cache_v1::{self as wire, get_result::Outcome};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use super::super::common::{new_cluster_with, steady_cluster};
+use super::super::common::{new_cluster, new_cluster_with};
 use super::raw::{Raw, fingerprint, new_id};
 
 const REPLAYS: usize = 1_000;
@@ -26,7 +26,7 @@ const IN_FLIGHT: usize = 64;
 /// a get's ID does not disclose the value again.
 #[tokio::test(flavor = "multi_thread")]
 async fn invalidated_results_are_never_served_and_every_attempt_is_recorded() {
-    let cluster = steady_cluster().await;
+    let cluster = new_cluster().await;
     let client = cluster.client("service-a").unwrap();
     let options = ChangeOptions::default();
     for name in ["old", "new", "wrong"] {
