@@ -5,7 +5,7 @@
 //! the two apart: they have numbers under `amount`, and never under `name`.
 
 use crate::fields::{self, FieldType};
-use crate::mapping::is_missing_text;
+use crate::mapping::{is_missing_text, type_of_target};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CellType {
@@ -90,7 +90,7 @@ impl Column {
     fn new(name: &str) -> Self {
         use FieldType::{Count, Decimal, Share, Time};
 
-        let field = fields::lookup(name).and_then(|found| fields::type_in_any_kind(found.field));
+        let field = fields::lookup(name).and_then(|found| type_of_target(found.field));
         Self {
             types: Vec::new(),
             is_typed_by_name: matches!(field, Some(Count | Decimal | Share | Time)),

@@ -633,7 +633,7 @@ impl Mapper {
 }
 
 /// Returns the type of anything that a column can be mapped to.
-fn type_of_target(target: &str) -> Option<&'static FieldType> {
+pub(crate) fn type_of_target(target: &str) -> Option<&'static FieldType> {
     match target.split_once('.') {
         Some(("tokens", _)) => Some(&FieldType::Count),
         Some(("content", _)) => Some(&FieldType::Label),

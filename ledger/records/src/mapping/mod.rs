@@ -23,5 +23,6 @@ pub type Columns = Vec<(String, serde_json::Value)>;
 #[cfg(feature = "files")]
 pub(crate) use {
     convert::is_missing_text,
+    mapper::type_of_target,
     path::{resolve, resolve_exact},
 };
