@@ -19,7 +19,7 @@ from .excuses import Excuse, load_excuses
 # times, and lengths that depend on either.
 VOLATILE_KEY = re.compile(
     r"(\w+_)?(seq|size|time|at)|entry|retracted_entries|positions|lists|declaration|nonce|len"
-    r"|(latency|ttft|first_chunk|duration|floor)_ms"
+    r"|candor_read|(latency|ttft|first_chunk|duration|floor)_ms"
 )
 # In printed JSON, these keys hold text for people.
 WORDING_KEY = re.compile(r"message|detail|title|hint|warnings")
