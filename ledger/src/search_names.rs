@@ -1,6 +1,6 @@
 //! Further names under which nodes list an entry in [`Index::Trace`](crate::rules::Index::Trace):
-//! its time, its other IDs, and the records that it says were read. Unlike those of
-//! [`names`](crate::rules::names), they are in no auditor's state. Unstable.
+//! its time, its other IDs, its cached result, and the records that it says were read. Unlike those
+//! of [`names`](crate::rules::names), they are in no auditor's state. Unstable.
 
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
@@ -27,6 +27,9 @@ const OTHER_ID_FIELDS: [&str; 7] = [
     "same_call_as",
     "user_pseudonym",
 ];
+
+/// The fields by which a record names a cached result.
+const RESULT_FIELDS: [&str; 2] = ["fingerprint", "semantic_group"];
 
 const HOUR_MICROS: u64 = 3_600_000_000;
 
@@ -55,6 +58,11 @@ pub fn of(entry: &Entry) -> Vec<String> {
                 names.push(reference(&id));
             }
         }
+
+        let results = RESULT_FIELDS
+            .iter()
+            .filter_map(|field| add.record.get(field)?.as_str());
+        names.extend(results.map(reference));
     }
 
     names.extend(batch_read::positions(entry).into_iter().map(read_near));

@@ -4,7 +4,7 @@
 use super::operation::Change;
 use super::outcome::ChangeError;
 use super::state::{
-    LegalHold, LogState, REVOKED_MAX, ResultRecord, ResultStatus, StateView, StoredResult,
+    Key, LegalHold, LogState, REVOKED_MAX, ResultRecord, ResultStatus, StateView, StoredResult,
     ViewError, get_model_superseded, get_result,
 };
 use candor_verify::entry::{
@@ -32,8 +32,15 @@ pub const RULES_V4: u32 = 4;
 /// The version from which entries may expire, and clients may store contents packed.
 pub const RULES_V5: u32 = 5;
 
+/// The version with refreshes, reinstated models, and outputs that have a key of their own.
+pub const RULES_V6: u32 = 6;
+
+/// The reason in the entry of a refresh. Before version 6, that entry was a revocation.
+#[doc(hidden)]
+pub const REFRESH_REASON: &str = "a caller asked for a fresh answer";
+
 /// The newest version that this program can apply.
-pub const RULES_NEWEST: u32 = RULES_V5;
+pub const RULES_NEWEST: u32 = RULES_V6;
 
 /// The first four versions. Programs name this array's type, so it cannot grow: use
 /// `RULES_V1..=RULES_NEWEST`.
@@ -104,10 +111,13 @@ pub fn effective<V: StateView>(
 ) -> Result<Effective, ViewError> {
     // Look up the model only if needed, because that costs another read.
     let successor = match &record.standing {
-        ResultStatus::Active(_) | ResultStatus::Expired(_) => {
-            model_successor(view, tenant, record.model())?
-        }
-        ResultStatus::Absent | ResultStatus::Revoked | ResultStatus::Superseded { .. } => None,
+        ResultStatus::Absent
+        | ResultStatus::Revoked
+        | ResultStatus::Superseded {
+            successor: Subject::Fingerprint(_),
+            ..
+        } => None,
+        _ => model_successor(view, tenant, record.model())?,
     };
 
     let state = effective_given(record, successor, time);
@@ -130,7 +140,12 @@ pub(super) fn effective_given(
     let (stored, is_active) = match &record.standing {
         ResultStatus::Absent => return Effective::Absent,
         ResultStatus::Active(stored) => (stored, true),
-        ResultStatus::Expired(stored) => (stored, false),
+        // A result that ended with its model stays ended, but bars nothing once that is reinstated.
+        ResultStatus::Expired(stored)
+        | ResultStatus::Superseded {
+            held: stored,
+            successor: Subject::Model(_),
+        } => (stored, false),
         ResultStatus::Revoked => return Effective::Revoked,
         ResultStatus::Superseded { successor, .. } => {
             return Effective::Superseded(successor.clone());
@@ -274,6 +289,11 @@ pub(super) fn judge_supersede<V: StateView>(
         Ok(stored) => stored,
         Err(refusal) => return Ok(Err(refusal)),
     };
+    // A refresh.
+    if successor == fingerprint {
+        return Ok(Ok(stored.version));
+    }
+
     let refusal = refuse_successor(view, tenant, fingerprint, successor)?;
     Ok(match refusal {
         Some(refusal) => Err(refusal),
@@ -352,6 +372,22 @@ pub(super) fn refuse_model_supersede<V: StateView>(
         }
     }
     Ok(Some(Refusal::SuccessorChainTooLong { successor }))
+}
+
+/// Returns why a model cannot be reinstated now, as a phrase that completes "field `from` ...".
+pub(super) fn reinstatement_problem<V: StateView>(
+    view: &V,
+    tenant: &str,
+    model: &Model,
+) -> Result<Option<&'static str>, ViewError> {
+    let Some(superseded) = get_model_superseded(view, tenant, model)? else {
+        return Ok(Some("is not retired"));
+    };
+
+    // The results that still await their entries would be served again.
+    let cause = superseded.seq;
+    let is_pending = view.get(&Key::Cascade { cause })?.is_some();
+    Ok(is_pending.then_some("has results that are still being ended: try again in a moment"))
 }
 
 /// Validates a change to the log. Returns `false` if it is already in force.
@@ -453,7 +489,7 @@ fn model_successor<V: StateView>(
     Ok(superseded.map(|superseded| Subject::Model(superseded.to)))
 }
 
-/// Checks that the successor exists, is not the subject, and creates no cycle.
+/// Checks that the successor exists, and creates no cycle.
 fn refuse_successor<V: StateView>(
     view: &V,
     tenant: &str,

@@ -39,6 +39,7 @@ pub(super) fn effect(before: &ResultRecord, entry: &Entry) -> Option<ResultRecor
         Body::ReadMiss(body) if body.reason == MissReason::Expired => expire(&mut after)?,
         Body::Reinstate(body) => reinstate(&mut after, body, entry.time)?,
         Body::Revoke(_) => revoke(&mut after)?,
+        Body::Supersede(_) if entry.is_refresh() => expire(&mut after)?,
         Body::Supersede(body) => supersede(&mut after, body)?,
         Body::Write(body) => write(&mut after, body, entry),
         body if changes_only_lifecycle(body) => {}
@@ -60,7 +61,11 @@ fn write(after: &mut ResultRecord, body: &Write, entry: &Entry) {
     }
 
     // A renewal is proved by its own entry, which has the time and TTL.
-    after.standing = ResultStatus::Active(StoredResult {
+    after.standing = ResultStatus::Active(stored_by(body, entry));
+}
+
+fn stored_by(body: &Write, entry: &Entry) -> StoredResult {
+    StoredResult {
         version: body.version,
         write_seq: entry.seq,
         written: entry.time,
@@ -69,7 +74,18 @@ fn write(after: &mut ResultRecord, body: &Write, entry: &Entry) {
         output_hash: body.output_hash,
         output_len: body.output_len,
         media_type: body.media_type.clone(),
-    });
+    }
+}
+
+impl StoredResult {
+    /// Returns the result that is ACTIVE directly after an entry, if that is a `cache.write`.
+    #[doc(hidden)]
+    pub fn written_by(entry: &Entry) -> Option<Self> {
+        match &entry.body {
+            Body::Write(body) => Some(stored_by(body, entry)),
+            _ => None,
+        }
+    }
 }
 
 fn expire(after: &mut ResultRecord) -> Option<()> {

@@ -192,7 +192,7 @@ pub struct Set {
 pub struct Supersede {
     /// The result to supersede.
     pub fingerprint: Fingerprint,
-    /// The replacement result.
+    /// The replacement result. From rules 6 on it may be `fingerprint`, for a refresh.
     pub successor: Fingerprint,
     /// The reason; 1 to [`REASON_LEN_MAX`] bytes.
     pub reason: String,
@@ -215,7 +215,8 @@ pub struct Revoke {
 pub struct ModelSupersede {
     /// The model to supersede.
     pub from: Model,
-    /// The replacement model, which need not have results yet.
+    /// The replacement model, which need not have results yet. From rules 6 on it may be `from`,
+    /// which reinstates that model.
     pub to: Model,
     /// The reason; 1 to [`REASON_LEN_MAX`] bytes.
     pub reason: String,
@@ -334,8 +335,19 @@ impl Operation {
     pub fn rules(&self) -> u32 {
         match self {
             Self::AddRecord(_) | Self::Erase(_) | Self::ReadContent(_) => 2,
+            _ if self.is_refresh() || self.reinstates_model() => 6,
             _ => 1,
         }
+    }
+
+    /// Returns whether it ends a result without barring anything: the result is its own successor.
+    pub fn is_refresh(&self) -> bool {
+        matches!(self, Self::Supersede(supersede) if supersede.successor == supersede.fingerprint)
+    }
+
+    /// Returns whether it reinstates a model: the model is its own successor.
+    pub fn reinstates_model(&self) -> bool {
+        matches!(self, Self::ModelSupersede(supersede) if supersede.from == supersede.to)
     }
 }
 
@@ -465,9 +477,6 @@ impl Set {
 
 impl Supersede {
     fn validate(&self) -> Result<(), RequestError> {
-        if self.successor == self.fingerprint {
-            return refuse("successor", "is the result itself");
-        }
         check("reason", text_problem(&self.reason, REASON_LEN_MAX))
     }
 
@@ -498,9 +507,6 @@ impl ModelSupersede {
     fn validate(&self) -> Result<(), RequestError> {
         check_model("from", &self.from)?;
         check_model("to", &self.to)?;
-        if self.from == self.to {
-            return refuse("to", "is the model itself");
-        }
         check("reason", text_problem(&self.reason, REASON_LEN_MAX))
     }
 

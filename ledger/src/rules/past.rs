@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! the events of the fingerprint before `size`, from the first on
-//! the `model.supersede` from its model, if there is one before `size`
+//! the latest `model.supersede` from its model, if there is one before `size`
 //! the time of entry `size - 1`
 //! ```
 //!
@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 
 use super::allowed::{Effective, effective_given};
 use super::effect::effect;
-use super::state::{Lifecycle, ResultRecord};
+use super::state::{Lifecycle, ResultRecord, ResultStatus};
 use candor_verify::entry::{Body, Entry, Model, Subject};
 use candor_verify::ids::{Seq, TreeSize};
 use candor_verify::time::Micros;
@@ -61,7 +61,7 @@ pub enum PastError {
 /// entries.
 ///
 /// `events` are all of the fingerprint's events before `size`, oldest first, and may be empty.
-/// `supersession` is the `model.supersede` of its model, if there is one before `size`. `time` is the
+/// `supersession` is the latest `model.supersede` of its model, if there is one before `size`. `time` is the
 /// time of entry `size - 1`. The caller must have verified all of them.
 ///
 /// Cost: linear in the events.
@@ -165,19 +165,19 @@ impl PastBuilder {
             record,
             ..
         } = progress;
-        let successor = supersession.map(|entry| {
-            check_not_later(entry, self.size, self.time)?;
-            match &entry.body {
-                Body::ModelSupersede(body)
-                    if record.model() == Some(&body.from) && entry.tenant == tenant =>
-                {
-                    Ok(Subject::Model(body.to.clone()))
-                }
-                _ => Err(PastError::Foreign(entry.seq)),
+        let successor = match supersession {
+            Some(entry) => {
+                check_not_later(entry, self.size, self.time)?;
+                successor_after(entry, &tenant, record.model())?
             }
-        });
+            // The result's own entry names the successor too.
+            None => match &record.standing {
+                ResultStatus::Superseded { successor, .. } => Some(successor.clone()),
+                _ => None,
+            },
+        };
 
-        let state = match effective_given(&record, successor.transpose()?, self.time) {
+        let state = match effective_given(&record, successor, self.time) {
             Effective::Active(stored) | Effective::Expired(stored)
                 if erased.contains(&stored.output_hash) =>
             {
@@ -189,6 +189,20 @@ impl PastBuilder {
             record: Some(record),
             state,
         })
+    }
+}
+
+/// Returns a model's successor after a `model.supersede` from it, unless that reinstated it.
+fn successor_after(
+    entry: &Entry,
+    tenant: &str,
+    model: Option<&Model>,
+) -> Result<Option<Subject>, PastError> {
+    match &entry.body {
+        Body::ModelSupersede(body) if model == Some(&body.from) && entry.tenant == tenant => {
+            Ok((!entry.reinstates_model()).then(|| Subject::Model(body.to.clone())))
+        }
+        _ => Err(PastError::Foreign(entry.seq)),
     }
 }
 

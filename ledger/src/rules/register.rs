@@ -10,7 +10,7 @@ use candor_verify::digest::{DigestAlgorithm, TaggedDigest};
 use candor_verify::entry::tenant::{self, Change, KEY_FIELD, PERSONS_FIELD, Register};
 use candor_verify::entry::{Body, RecordAdd, Subject, reserved};
 
-use super::allowed::RULES_V4;
+use super::allowed::{RULES_V4, RULES_V6};
 use super::operation::RequestError;
 pub use super::state::register::{
     change_in, changes, is_keyed, is_under_a_usable_key, read, requires_keys,
@@ -66,7 +66,7 @@ pub(super) fn find_breach<V: StateView>(
         }
         (Body::Write(write), false) => match write.told.person {
             Some(person) => {
-                check_cached_person(&*view.register(tenant)?, person, &write.media_type)
+                check_cached_person(&*view.register(tenant)?, person, &write.media_type, rules)
             }
             None => Ok(()),
         },
@@ -171,6 +171,7 @@ fn check_cached_person(
     register: &Register,
     person: TaggedDigest,
     media_type: &str,
+    rules: u32,
 ) -> Result<(), Breach> {
     if !requires_keys(register) {
         return Ok(());
@@ -179,7 +180,12 @@ fn check_cached_person(
         return refuse_unkeyed("told.person");
     }
 
-    let id = media_type.strip_prefix(tenant::ENCRYPTED_MEDIA_TYPE);
+    let is_known_form = rules >= RULES_V6 || !tenant::has_own_key(media_type);
+    let id = if is_known_form {
+        tenant::output_key_id(media_type)
+    } else {
+        None
+    };
     check_key(register, "media_type", id)
 }
 

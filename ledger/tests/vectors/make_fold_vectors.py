@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""Writes fold.json: commands, and the entries that the rules make of them.
+"""Writes fold.json and fold-6.json: commands, and the entries that the rules make of them.
 
 Standard library alone; shares no code with the Rust implementation and follows ../../FORMAT.md. Keeps the
 whole ledger as a list of entries and works out states by looking through plain dictionaries, so it is slow
 and simple. The first story names every operation; the second one is drawn at random.
 
-    python3 make_fold_vectors.py            # writes fold.json beside this file
+    python3 make_fold_vectors.py            # writes both beside this file
     python3 make_fold_vectors.py --check    # compares instead
 """
 
@@ -142,6 +142,12 @@ def model_text(model):
     return "model:" + part(model["name"]) + "/" + part(model["version"])
 
 
+def successor_of(request):
+    if request["op"] == "model.supersede":
+        return model_text(request["args"]["to"])
+    return request["args"].get("successor")
+
+
 def keys_of(fill):
     ed = bytes.fromhex("d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a")
     return [ed, bytes([fill]) * 1952, bytes([fill]) * 32]
@@ -228,6 +234,7 @@ class Ledger:
         self.keyset = keyset_id([base64.b64decode(key) for key in body["keys"]])
         self.members = list(body["members"])
         self.params = body["params"]
+        self.rules = body["rules"]
         self.append("ledger.genesis", body)
         return "done"
 
@@ -260,6 +267,8 @@ class Ledger:
             if body["params"] == self.params:
                 return "done"
             self.params = body["params"]
+        elif op == "ledger.rules":
+            self.rules = body["rules"]
         self.append(op, body, actor=admin["actor"], request_id=admin["request_id"])
         return "done"
 
@@ -288,7 +297,7 @@ class Ledger:
             result = self.results[tenant, subject]
             body = {"cause": cause, "successor": to, "version": result["held"]["version"]}
             self.append("cache.supersede", body, tenant, subject)
-            result["state"], result["successor"] = "superseded", to
+            result["state"] = "expired"
             left -= 1
         return left
 
@@ -327,6 +336,9 @@ class Ledger:
             return self.get(request, who)
         if request["op"] == "cache.read_as_of":
             return self.read_as_of(request, who)
+        is_own_successor = subject == successor_of(request)
+        if is_own_successor and self.rules < 6:
+            return "malformed"
         digest = tag(
             sha3(
                 jcs(
@@ -349,6 +361,9 @@ class Ledger:
             return "request_id_ahead"
         if request["request_id"] <= self.floors.get(tenant, ""):
             return "request_id_stale"
+        if is_own_successor and request["op"] == "model.supersede":
+            if (tenant, subject) not in self.gone or self.followers(tenant, subject):
+                return "malformed"
         state, _ = self.effective(tenant, subject)
         if not subject.startswith("fingerprint:"):
             state = "superseded" if (tenant, subject) in self.gone else "active"
@@ -397,7 +412,7 @@ class Ledger:
     def read_as_of(self, request, who):
         result = self.results.get((request["tenant"], request["subject"]))
         args = request["args"]
-        if result and result["pattern"] == "result-only":
+        if result and result["pattern"] == "result-only" and self.rules < 6:
             return "malformed"
         if not 1 <= args["as_of"] <= len(self.lines):
             return "malformed"
@@ -420,6 +435,10 @@ class Ledger:
             case "cache.supersede":
                 if state in standing:
                     return standing[state]
+                if args["successor"] == subject:
+                    body = args | {"version": result["held"]["version"]}
+                    end = lambda _: result.update(state="expired")
+                    return {"op": "cache.supersede", "body": body, "apply": end}
                 named = {"successor": args["successor"]}
                 if (tenant, args["successor"]) not in self.results:
                     return {"reason_code": "successor_absent"} | named
@@ -474,6 +493,9 @@ class Ledger:
                 body = args | {"version": back[0]["version"]}
                 return {"op": "cache.reinstate", "body": body, "apply": apply}
             case "model.supersede":
+                if args["from"] == args["to"]:
+                    reinstate = lambda _: self.gone.pop((tenant, subject))
+                    return {"op": "model.supersede", "body": args, "apply": reinstate}
                 if state == "superseded":
                     successor = self.gone[tenant, subject][1]
                     return {"reason_code": "superseded", "successor": successor}
@@ -755,6 +777,38 @@ def told_story():
     return story
 
 
+def told_story_6():
+    story = Story("told 6", whole=True)
+    one, record = fields("one"), fields("fraud-check", pattern="result-only")
+    ask, run = story.ask, story.run
+    first = model_text(model("checkpoint-1"))
+    retire = {"from": model("checkpoint-1"), "to": model("checkpoint-2"), "reason": "retired"}
+    reinstate = retire | {"to": model("checkpoint-1"), "reason": "rolled back"}
+    refresh = {"successor": named(one), "reason": "fresh"}
+    get = lambda f: ask("get", named(f), {})
+    store = lambda f, output: ask("cache.write", named(f), written(f, output))
+
+    run(store(one, "Paris"), store(record, "fraud"))
+    for _ in range(2):
+        run(ask("cache.supersede", named(one), refresh))
+        run(ask("model.supersede", first, reinstate))
+        run(ask("cache.read_as_of", named(record), {"as_of": 3}))
+        if story.ledger.rules < 6:
+            run(admin("ledger.rules", {"rules": 6}))
+    run(get(one), store(one, "London"), get(one))
+    run(ask("cache.supersede", named(one), refresh), store(one, "Paris"))
+    run(ask("cache.revoke", named(one), revocation("Paris")))
+    run(ask("cache.supersede", named(one), refresh))
+    run(*[store(fields(prompt), prompt) for prompt in "abcde"])
+    run(ask("model.supersede", first, retire), ask("model.supersede", first, reinstate))
+    run({"tick": True}, get(fields("a")), store(fields("a"), "a"))
+    run(ask("model.supersede", first, reinstate))
+    run(get(fields("a")), store(fields("a"), "a"), get(fields("a")), get(fields("b")), get(one))
+    run(ask("model.supersede", first, retire | {"to": model("checkpoint-3")}))
+    run(get(fields("a")), get(fields("c")), closes=True)
+    return story
+
+
 def id_at(story, offset_ms):
     millis = (story.time // 1000 + offset_ms).to_bytes(6, "big").hex()
     return f"{millis[:8]}-{millis[8:]}-7fff-bfff-ffffffffffff"
@@ -765,8 +819,10 @@ def admin(op, body):
     return {"admin": {"op": op, "body": body, "actor": "operator", "request_id": request_id}}
 
 
-def drawn_story(seed, commands):
+def drawn_story(seed, commands, rules=1):
     story, rng = Story(f"drawn {seed}", whole=False), random.Random(seed)
+    if rules > 1:
+        story.run(admin("ledger.rules", {"rules": rules}))
     sent = []
 
     pool = [fields(p, f"checkpoint-{v}") for p, v in [("a", 0), ("b", 0), ("a", 1), ("b", 2)]]
@@ -795,6 +851,14 @@ def drawn_story(seed, commands):
             sent.append(asked)
             return asked
 
+        if rules >= 6 and rng.random() < 0.1:
+            return ask("cache.supersede", subject, {"successor": subject, "reason": "r"})
+        if rules >= 6 and rng.random() < 0.15:
+            a, b = rng.choices(range(3), k=2)
+            args = {"from": model(f"checkpoint-{a}"), "to": model(f"checkpoint-{b}"), "reason": "r"}
+            if rng.random() < 0.5:
+                args["to"] = args["from"]
+            return ask("model.supersede", model_text(args["from"]), args)
         if kind == "get":
             return ask("get", subject, semantic)
         if kind == "set":
@@ -827,7 +891,11 @@ def drawn_story(seed, commands):
 
 
 def main():
-    stories = [told_story()] + [drawn_story(seed, 90) for seed in range(4)]
+    write_stories("fold.json", [told_story()] + [drawn_story(seed, 90) for seed in range(4)])
+    write_stories("fold-6.json", [told_story_6()] + [drawn_story(seed, 90, 6) for seed in (4, 5)])
+
+
+def write_stories(name, stories):
     lines = ",\n".join(
         json.dumps({"name": s.name, "commands": "HERE"}).replace(
             '"HERE"', "[\n" + ",\n".join(json.dumps(c) for c in s.commands) + "]"
@@ -835,7 +903,7 @@ def main():
         for s in stories
     )
     text = '{"comment": "made by make_fold_vectors.py", "stories": [\n' + lines + "\n]}\n"
-    write("fold.json", text)
+    write(name, text)
 
 
 if __name__ == "__main__":

@@ -49,7 +49,7 @@ pub use trust::{checkpoint, head, note, policy};
 /// Start with [`verify::verify_evidence_with_contents`].
 pub mod contents {
     #[doc(hidden)]
-    pub use crate::audit::contents::{cipher, packing, piece};
+    pub use crate::audit::contents::{cipher, output, packing, piece};
     pub use crate::audit::evidence::disclosed::DisclosedRecord;
     #[doc(hidden)]
     pub use crate::audit::evidence::disclosed::{export_request_id, is_export};

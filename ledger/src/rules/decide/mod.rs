@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::allowed::{
-    Effective, SetVerdict, check_genesis, effective, forbids_erasure, is_known_version,
+    Effective, RULES_V6, SetVerdict, check_genesis, effective, forbids_erasure, is_known_version,
     judge_change, judge_reinstate, judge_revoke, judge_set, judge_supersede, refuse_erased,
-    refuse_fields, refuse_model_supersede, subject_state,
+    refuse_fields, refuse_model_supersede, reinstatement_problem, subject_state,
 };
 use super::dedup::RequestKey;
 use super::expiry::{self, Forgotten, Obstacle};
@@ -247,6 +247,13 @@ fn decide_request<V: StateView>(
         return Ok(Outcome::Malformed(RequestError::new("digest", problem)));
     }
 
+    if let Body::ModelSupersede(body) = &draft
+        && request.operation.reinstates_model()
+        && let Some(problem) = reinstatement_problem(view, &request.tenant, &body.from)?
+    {
+        return Ok(Outcome::Malformed(RequestError::new("from", problem)));
+    }
+
     let subject = &evaluation.subject;
     if let Some(breach) = find_breach(view, log.rules, &request.tenant, subject, &draft)? {
         return Ok(Outcome::Malformed(breach.into()));
@@ -364,7 +371,12 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
     /// Only appends the entry. The response is derived from earlier entries, because the state
     /// holds no history.
     fn decide_read_as_of(&mut self, moment: entry::ReadAsOf) -> Result<Outcome, DecideError> {
-        let pattern = self.record.pattern();
+        // From rules 6 on, this is also how a `result-only` output is read for its proof.
+        let pattern = if self.log.rules < RULES_V6 {
+            self.record.pattern()
+        } else {
+            None
+        };
         if let Err(problem) = check_past(pattern, moment, self.log.size, self.time) {
             return Ok(Outcome::Malformed(problem));
         }
@@ -438,6 +450,10 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
                 body.request = request;
                 self.transaction.erase(tenant, body.digest);
                 Ok(Body::Erase(body))
+            }
+            Body::ModelSupersede(mut body) if self.request.operation.reinstates_model() => {
+                body.request = request;
+                Ok(Body::ModelSupersede(body))
             }
             Body::ModelSupersede(mut body) => {
                 body.request = request;
@@ -648,7 +664,7 @@ fn check_past(
     }
 }
 
-/// Rejects `result-only` records, which allow neither current nor point-in-time lookups.
+/// Rejects `result-only` records, whose fingerprint does not identify the input.
 fn check_pattern(pattern: Option<Pattern>) -> Result<(), RequestError> {
     if pattern != Some(Pattern::ResultOnly) {
         return Ok(());

@@ -2,6 +2,7 @@
 
 use core::fmt::Display;
 
+use super::allowed::RULES_V6;
 use super::dedup::{DedupStatus, RequestKey};
 use super::effect::{changes_only_lifecycle, effect};
 use super::error::{EvolveError, Rule};
@@ -178,7 +179,13 @@ impl<V: StateView> EntryCheck<'_, V> {
     fn check_operation(&self) -> Result<(), EvolveError> {
         let op = self.entry.op();
         let rules = self.log.rules;
-        if op.rules() <= rules {
+        let is_own_successor = self.entry.is_refresh() || self.entry.reinstates_model();
+        let needed = if is_own_successor {
+            RULES_V6
+        } else {
+            op.rules()
+        };
+        if needed <= rules {
             return Ok(());
         }
 

@@ -1,7 +1,7 @@
 //! Entries about models and decisions.
 
 use super::EntryCheck;
-use crate::rules::allowed::refuse_model_supersede;
+use crate::rules::allowed::{refuse_model_supersede, reinstatement_problem};
 use crate::rules::error::{EvolveError, Rule};
 use crate::rules::state::{
     Cascade, Edits, Key, ModelSuperseded, Prefix, Record, Response, StateView,
@@ -16,6 +16,9 @@ impl<V: StateView> EntryCheck<'_, V> {
     ) -> Result<Option<Response>, EvolveError> {
         match &self.entry.body {
             Body::Erase(body) => Ok(Some(self.apply_erase(body, changes))),
+            Body::ModelSupersede(body) if self.entry.reinstates_model() => {
+                self.reinstate_model(body, changes).map(Some)
+            }
             Body::ModelSupersede(body) => self.apply_model_supersede(body, changes).map(Some),
             Body::RecordAdd(body) => self.apply_record_add(body, changes).map(Some),
             Body::RecordRead(body) => self.check_record_read(body),
@@ -54,6 +57,22 @@ impl<V: StateView> EntryCheck<'_, V> {
         };
         let key = Key::ModelSuperseded { tenant, model };
         changes.put(key, Record::ModelSuperseded(superseded));
+        Ok(Response::ModelSuperseded)
+    }
+
+    fn reinstate_model(
+        &self,
+        body: &ModelSupersede,
+        changes: &mut Edits,
+    ) -> Result<Response, EvolveError> {
+        let tenant = self.entry.tenant.clone();
+        let model = body.from.clone();
+        if let Some(problem) = reinstatement_problem(self.view, &tenant, &model)? {
+            let expected = "a model that can be reinstated";
+            return Err(self.broken(Rule::State, expected, format!("one that {problem}")));
+        }
+
+        changes.delete(Key::ModelSuperseded { tenant, model });
         Ok(Response::ModelSuperseded)
     }
 

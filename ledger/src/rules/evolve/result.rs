@@ -2,8 +2,8 @@
 
 use super::EntryCheck;
 use crate::rules::allowed::{
-    Effective, RULES_V2, SetVerdict, current_result, effective, judge_reinstate, judge_revoke,
-    judge_set, judge_supersede, refuse_erased, refuse_fields,
+    Effective, RULES_V2, RULES_V6, SetVerdict, current_result, effective, judge_reinstate,
+    judge_revoke, judge_set, judge_supersede, refuse_erased, refuse_fields,
 };
 use crate::rules::error::{EvolveError, Rule};
 use crate::rules::state::{
@@ -187,7 +187,10 @@ impl<V: StateView> EntryCheck<'_, V> {
         before: &ResultRecord,
         body: ReadAsOf,
     ) -> Result<Option<Response>, EvolveError> {
-        self.check_lookup(before)?;
+        if self.log.rules < RULES_V6 {
+            self.check_lookup(before)?;
+        }
+
         let size = self.log.size;
         if body.as_of == TreeSize(0) || body.as_of > size {
             let expected = format!("1 to `{size}` entries");

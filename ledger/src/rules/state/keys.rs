@@ -142,6 +142,17 @@ impl Prefix {
         Self(writer.finish())
     }
 
+    /// The ACTIVE results of all versions of one model, or of all of a tenant's models.
+    #[doc(hidden)]
+    pub fn by_model_name(tenant: &str, name: Option<&str>) -> Self {
+        let mut writer = Writer::default();
+        writer.u8(BY_MODEL).name(tenant);
+        if let Some(name) = name {
+            writer.name(name);
+        }
+        Self(writer.finish())
+    }
+
     /// The contents of all tenants' records, by tenant and digest.
     pub fn contents() -> Self {
         Self(vec![CONTENT])

@@ -165,9 +165,9 @@ fn requests_beyond_a_limit_are_malformed_and_leave_no_entry() {
         ),
         ("reason", Operation::Revoke(wordy)),
         ("reason", Operation::Reinstate(unfounded)),
-        ("successor", supersede(fingerprint, fingerprint)),
+        ("operation", supersede(fingerprint, fingerprint)),
         ("to", model_supersede(model("x"), huge)),
-        ("to", model_supersede(model("x"), model("x"))),
+        ("operation", model_supersede(model("x"), model("x"))),
         ("subject", attest_by_anyone(Subject::Ledger)),
         ("signature", forged),
     ] {

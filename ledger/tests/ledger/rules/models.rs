@@ -112,7 +112,7 @@ fn models_are_superseded_once_and_without_cycles() {
     assert_eq!(again, Refusal::Superseded { successor });
 
     let itself = world.ask(model_supersede(a.clone(), a));
-    assert!(matches!(itself, Outcome::Malformed(error) if error.field == "to"));
+    assert!(matches!(itself, Outcome::Malformed(error) if error.field == "operation"));
     world.check();
 }
 

@@ -16,9 +16,10 @@ use crate::rules::support::replay;
 
 #[test]
 fn commands_make_the_entries_of_the_vectors() {
-    let vectors: Value = serde_json::from_str(include_str!("../../vectors/fold.json")).unwrap();
-    let stories = vectors["stories"].as_array().unwrap();
-    assert_eq!(stories.len(), 5);
+    let first: Value = serde_json::from_str(include_str!("../../vectors/fold.json")).unwrap();
+    let sixth: Value = serde_json::from_str(include_str!("../../vectors/fold-6.json")).unwrap();
+    let stories = [list(&first["stories"]), list(&sixth["stories"])].concat();
+    assert_eq!(stories.len(), 8);
     let mut replayed = 0;
     for sample_ledger in stories {
         let mut state = MemoryState::new();
@@ -32,7 +33,7 @@ fn commands_make_the_entries_of_the_vectors() {
             let place = format!("story {}, command {at}", sample_ledger["name"]);
             let items: Vec<_> = list(&command["items"]).iter().map(item).collect();
             let closes = command["closes"].as_bool().unwrap();
-            let ruling = rules::decide(&state, &stamp(command), &items, closes).unwrap();
+            let ruling = rules::decide(&state, &stamp(command, &state), &items, closes).unwrap();
             state.apply(&ruling.changes);
             let expected = &command["expected"];
             for (at, line) in expected["entries"]
@@ -63,14 +64,14 @@ fn commands_make_the_entries_of_the_vectors() {
     assert!(replayed > 10, "the stories repeat requests");
 }
 
-fn stamp(command: &Value) -> Stamp {
+fn stamp(command: &Value, state: &MemoryState) -> Stamp {
     Stamp {
         time: Micros(command["time"].as_u64().unwrap()),
         seed: hex::decode(text(&command["seed"]))
             .unwrap()
             .try_into()
             .unwrap(),
-        rules: RULES_V1,
+        rules: rules::log(state).unwrap().map_or(RULES_V1, |log| log.rules),
     }
 }
 
@@ -133,6 +134,7 @@ fn admin(json: &Value) -> Item {
         Body::Keys(change) => Change::Keys(*change),
         Body::Member(change) => Change::Member(change),
         Body::Params(change) => Change::Params(*change),
+        Body::Rules(change) => Change::Rules(change),
         other => panic!("{other:?}"),
     };
     Item::Admin(Box::new(Admin {

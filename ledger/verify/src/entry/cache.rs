@@ -104,7 +104,7 @@ pub struct Supersede {
 pub enum SupersedeBy {
     /// A client superseded the result with another result of the same tenant.
     Client {
-        /// The replacement result.
+        /// The replacement result. In a refresh it is the entry's own subject.
         successor: Fingerprint,
         /// The reason; 1 to [`REASON_LEN_MAX`] bytes.
         reason: String,
@@ -138,7 +138,7 @@ pub struct Revocation {
 pub struct ModelSupersede {
     /// The superseded model, which is the entry's subject.
     pub from: Model,
-    /// The replacement model.
+    /// The replacement model. If it is `from`, the entry reinstates that model.
     pub to: Model,
     /// The reason; 1 to [`REASON_LEN_MAX`] bytes.
     pub reason: String,

@@ -256,6 +256,19 @@ impl Entry {
         fields.finish()?;
         Ok(entry)
     }
+
+    /// Returns whether it is a refresh: a `cache.supersede` whose successor is its own subject.
+    pub fn is_refresh(&self) -> bool {
+        let (Body::Supersede(body), Subject::Fingerprint(own)) = (&self.body, &self.subject) else {
+            return false;
+        };
+        matches!(body.by, SupersedeBy::Client { successor, .. } if successor == *own)
+    }
+
+    /// Returns whether it reinstates a model: a `model.supersede` whose `to` is its `from`.
+    pub fn reinstates_model(&self) -> bool {
+        matches!(&self.body, Body::ModelSupersede(body) if body.from == body.to)
+    }
 }
 
 impl Body {

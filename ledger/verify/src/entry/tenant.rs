@@ -18,6 +18,8 @@ pub const KEY_FIELD: &str = "candor_key";
 pub const PERSONS_FIELD: &str = "candor_persons";
 /// The media type of a value that is encrypted with a tenant key, up to the key's id.
 pub const ENCRYPTED_MEDIA_TYPE: &str = "application/vnd.candor.aes-siv; key=";
+/// What follows that id if a cached output has a key of its own, which is derived from that key.
+pub const OWN_KEY_PARAMETER: &str = "; own-key=1";
 
 /// Returns the subject of the register's records.
 pub fn subject() -> Subject {
@@ -45,10 +47,21 @@ pub fn is_key_id(text: &str) -> bool {
 pub fn key_id(entry: &Entry) -> Option<&str> {
     let id = match &entry.body {
         Body::RecordAdd(add) => add.record.get(KEY_FIELD)?.as_str(),
-        Body::Write(write) => write.media_type.strip_prefix(ENCRYPTED_MEDIA_TYPE),
+        Body::Write(write) => output_key_id(&write.media_type),
         _ => None,
     };
     id.filter(|id| is_key_id(id))
+}
+
+/// Returns the id of the tenant key that a cached output's media type names, in either form.
+pub fn output_key_id(media_type: &str) -> Option<&str> {
+    let rest = media_type.strip_prefix(ENCRYPTED_MEDIA_TYPE)?;
+    Some(rest.strip_suffix(OWN_KEY_PARAMETER).unwrap_or(rest))
+}
+
+/// Returns whether a media type is that of a cached output with a key of its own.
+pub fn has_own_key(media_type: &str) -> bool {
+    media_type.starts_with(ENCRYPTED_MEDIA_TYPE) && media_type.ends_with(OWN_KEY_PARAMETER)
 }
 
 /// Returns the persons of a record or cached result, as the entry states them.

@@ -293,7 +293,7 @@ fn results_are_superseded_only_by_the_rules() {
     accepted(world, &scene.forge(active, supersede_body(2, to)));
     for (rule, body) in [
         (Rule::Version, supersede_body(1, to)),
-        (Rule::Refusal, supersede_body(2, own)),
+        (Rule::Operation, supersede_body(2, own)),
         (Rule::Refusal, supersede_body(2, scene.gone.fingerprint())),
         (
             Rule::Refusal,
