@@ -26,6 +26,9 @@ pub use added::{is_added_field, is_added_to_any_kind};
 /// The role of the content that holds a record's erasable fields, as one JSON object.
 pub const ERASABLE_FIELDS_ROLE: &str = "texts";
 
+/// The role of the content that holds the IDs of a call's persons, as a JSON array.
+pub const PERSON_IDS_ROLE: &str = "person_ids";
+
 /// The field of an inference in which the gateway states the end user that a request names.
 pub const USER_FIELD: &str = "user_pseudonym";
 
@@ -124,6 +127,7 @@ pub struct PrivacyPolicy {
     erasable: BTreeSet<String>,
     /// The program shows [`PrivacyPolicy::warnings`] itself, so the SDK does not log them.
     is_quiet: bool,
+    keeps_person_ids: bool,
 }
 
 impl PrivacyPolicy {
@@ -142,6 +146,19 @@ impl PrivacyPolicy {
         self.listed
             .extend(fields.iter().map(|field| snake_case(field)));
         self
+    }
+
+    /// Sets whether the record of a call that may use the cache keeps its persons' IDs, as the
+    /// erasable content [`PERSON_IDS_ROLE`].
+    #[must_use]
+    pub fn with_person_ids(mut self, are_kept: bool) -> Self {
+        self.keeps_person_ids = are_kept;
+        self
+    }
+
+    /// Returns what [`with_person_ids`](Self::with_person_ids) has set.
+    pub fn keeps_person_ids(&self) -> bool {
+        self.keeps_person_ids
     }
 
     /// Whether any custom field is listed as permanent.

@@ -1,6 +1,8 @@
 //! The verdict on evidence, with the texts that it shows.
 
 use candor_ledger::anchoring::{AuditOptions, OutsideReport};
+use candor_ledger::entry::Subject;
+use candor_ledger::escape::escaped;
 use candor_ledger::evidence::{Evidence, EvidenceFile};
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::{ExpectedEvidence, Outcome, Report, verify_evidence_with_contents};
@@ -33,14 +35,18 @@ impl VerifiedEvidence {
         let mut contents = ShownContents::default();
         let entries = own_entries(&file.evidence);
         let entries: Vec<_> = entries.iter().collect();
-        if report.outcome == Outcome::Proved
-            && let Some(first) = entries.first()
-        {
-            contents.add(
-                &first.subject,
-                &entries,
-                &CaseContents::new(&entries, &proved, StatedTexts::default()),
-            );
+        match entries.first().map(|first| &first.subject) {
+            _ if report.outcome != Outcome::Proved => {}
+            // One entry, as in a receipt, tells no story unless its output comes with it.
+            Some(Subject::Fingerprint(_)) if entries.len() == 1 && file.contents.is_empty() => {}
+            Some(Subject::Fingerprint(_)) => {
+                contents.add_results(&file.evidence, &entries, &proved)
+            }
+            Some(subject) => {
+                let case = CaseContents::new(&entries, &proved, StatedTexts::default());
+                contents.add(subject, &entries, &case);
+            }
+            None => {}
         }
         Self {
             report,
@@ -65,7 +71,17 @@ impl VerifiedEvidence {
 
     /// Summarises the verdict. `kind` names the file, such as "this receipt".
     pub fn summary(&self, kind: &str, evidence: &Evidence, stated: &StatedQuestion) -> Summary {
-        of_evidence((kind, evidence), &self.report, &self.outside, stated)
-            .with_contents(self.contents.clone())
+        let mut summary = of_evidence((kind, evidence), &self.report, &self.outside, stated);
+
+        let results = &self.contents.results;
+        let proved = results.iter().rfind(|result| result.missing.is_none());
+        if let Some(result) = proved.or(results.last()) {
+            let which = match results.len() {
+                1 => String::new(),
+                count => format!("{count} versions; number {} is ", result.version),
+            };
+            summary.answer = format!("Yes: {which}{}", escaped(&result.headline()));
+        }
+        summary.with_contents(self.contents.clone())
     }
 }

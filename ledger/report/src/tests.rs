@@ -53,7 +53,7 @@ const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("records/src/review.rs", "10ba7d721527"),
     ("records/src/schema/types.rs", "4fd523833fab"),
     ("records/src/timeline", "ea8c60efcc56"),
-    ("records/src/transcript", "8f8487402c8a"),
+    ("records/src/transcript", "def666f4039d"),
     ("records/src/view.rs", "33e2f1d93ed7"),
     ("records/src/wire", "d136b10087b5"),
     ("report/src/cases.rs", "d764b9710c23"),

@@ -20,6 +20,8 @@ mod csv;
 mod decode;
 mod json;
 mod packed;
+#[doc(hidden)]
+pub mod spreadsheet;
 mod table;
 mod xlsx;
 

@@ -163,6 +163,13 @@ impl<'c> Content<'c> {
         }
     }
 
+    /// Returns what the model said in a provider's response or stream.
+    pub fn answer_text(self) -> String {
+        let blocks = self.read_response();
+        let texts: Vec<_> = blocks.iter().map(|block| block.part.to_text()).collect();
+        texts.join("\n")
+    }
+
     pub(super) fn read_result(self) -> Vec<Part> {
         match self.decode() {
             Decoded::Binary => vec![self.to_file()],

@@ -4,12 +4,14 @@
 
 mod case;
 mod counts;
+mod results;
 mod shown;
 mod withhold;
 
 pub use crate::bundle::{StatedTexts, StatedTurn};
 pub(crate) use case::CaseContents;
 pub use counts::ContentCounts;
+pub use results::{ShownDelivery, ShownResult};
 pub use shown::{ShownContents, ShownText};
 pub use withhold::withhold;
 

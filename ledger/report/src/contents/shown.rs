@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use candor_ledger::contents::Contents;
 use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::evidence::Evidence;
 use candor_ledger::text::base64;
 use candor_records::schema::{Status, field};
 use candor_records::timeline::describe_content;
@@ -12,6 +14,7 @@ use serde::Serialize;
 
 use super::case::CaseContents;
 use super::counts::ContentCounts;
+use super::results::{self, ShownResult};
 
 /// The contents of all cases in a file.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -21,6 +24,9 @@ pub struct ShownContents {
     pub counts: ContentCounts,
     /// Case by case, the conversation, the other contents, and a note on each erased one.
     pub texts: Vec<ShownText>,
+    /// For a fingerprint, its results, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub results: Vec<ShownResult>,
 }
 
 /// One part of a message, or one other content. Nothing in it is escaped.
@@ -47,6 +53,34 @@ impl ShownText {
 }
 
 impl ShownContents {
+    /// Adds the results that `entries`, the events of a fingerprint, write.
+    pub(crate) fn add_results(
+        &mut self,
+        evidence: &Evidence,
+        entries: &[&Entry],
+        proved: &Contents,
+    ) {
+        for told in results::tell(evidence, entries, proved) {
+            for (label, text, base64) in told.texts {
+                self.texts.push(ShownText {
+                    subject: evidence.subject.clone(),
+                    entry: told.result.entry,
+                    label: label.to_owned(),
+                    text,
+                    base64,
+                    is_proved: true,
+                });
+            }
+
+            match told.result.missing {
+                None => self.counts.proved += 1,
+                Some(_) if told.is_erased => self.counts.erased += 1,
+                Some(_) => self.counts.left_out += 1,
+            }
+            self.results.push(told.result);
+        }
+    }
+
     pub(crate) fn add(&mut self, subject: &Subject, entries: &[&Entry], case: &CaseContents) {
         let counts = case.counts();
         self.counts += counts;

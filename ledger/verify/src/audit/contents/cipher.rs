@@ -59,6 +59,22 @@ pub fn digest_key(secret: &[u8; 32], tenant: &str) -> Zeroizing<[u8; 32]> {
     derive(secret, "digest", tenant)
 }
 
+/// Returns the value that commits to a key. AES-SIV alone does not: its writer could prepare one
+/// ciphertext that two keys open.
+pub fn commitment(secret: &[u8; 32], tenant: &str) -> [u8; 32] {
+    *derive(secret, "commitment", tenant)
+}
+
+/// Returns the key that computes the salts of cached outputs.
+pub fn salt_key(secret: &[u8; 32], tenant: &str) -> Zeroizing<[u8; 32]> {
+    derive(secret, "output-salt", tenant)
+}
+
+/// Returns the secret of the cached output that has this salt.
+pub fn output_secret(secret: &[u8; 32], tenant: &str, salt: &[u8; 32]) -> Zeroizing<[u8; 32]> {
+    derive(secret, &format!("output/{}", hex::encode(salt)), tenant)
+}
+
 /// HKDF-Expand (RFC 5869) with SHA3-256. The secret is uniformly random, so there is no extract
 /// step.
 fn derive<const N: usize>(secret: &[u8; 32], purpose: &str, tenant: &str) -> Zeroizing<[u8; N]> {

@@ -3,6 +3,8 @@
 #[doc(hidden)]
 pub mod cipher;
 #[doc(hidden)]
+pub mod output;
+#[doc(hidden)]
 pub mod packing;
 #[doc(hidden)]
 pub mod piece;

@@ -14,7 +14,8 @@ use crate::format::text::base64;
 /// but an auditor may export without the right to write one.
 const EXPORT_SUFFIX: &str = "e4904700";
 
-/// A record's own key, with stored contents of that record. Nothing in it is verified.
+/// A record's own key, with stored contents of that record; or the same for the output of a
+/// `cache.write`. Nothing in it is verified.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DisclosedRecord {
@@ -73,7 +74,7 @@ pub fn export_request_id(id: RequestId) -> RequestId {
 
 /// Returns whether an entry says that contents of its subject were put into a file.
 pub fn is_export(entry: &Entry) -> bool {
-    matches!(entry.body, Body::RecordRead(_))
+    matches!(entry.body, Body::RecordRead(_) | Body::ReadAsOf(_))
         && entry
             .request_id
             .is_some_and(|id| id == export_request_id(id))

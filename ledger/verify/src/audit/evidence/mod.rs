@@ -16,6 +16,7 @@
 //! in ascending index order, and no duplicate note, value or claim. Whitespace and key order are
 //! free, so a file survives reformatting; [`Evidence::render`] writes the canonical form.
 
+use crate::entry::Subject;
 use crate::format::canonical::{JsonError, Object, Value};
 use crate::format::digest::{TaggedDigest, sha3_256};
 use crate::format::ids::{Seq, TreeSize};
@@ -42,6 +43,9 @@ pub const FORMAT_V2: &str = "candor.evidence.v2";
 
 /// The value of `format` in a file that has the keys `outside` and `contents`.
 pub const FORMAT_V3: &str = "candor.evidence.v3";
+
+/// The value of `format` in a file like that of version 3, whose contents are cached outputs.
+pub const FORMAT_V4: &str = "candor.evidence.v4";
 
 /// Maximum file size in bytes: room for 160,000 entries of 1.6 KiB each (600 bytes, 20 path hashes
 /// of 46 characters, and the surrounding JSON).
@@ -211,6 +215,11 @@ impl Evidence {
             ("values", list(&self.values, EvidenceValue::to_value)),
             ("claims", list(&self.claims, Claim::to_value)),
         ])
+    }
+
+    /// Returns whether the subject is a fingerprint.
+    pub(crate) fn is_about_result(&self) -> bool {
+        matches!(Subject::parse(&self.subject), Ok(Subject::Fingerprint(_)))
     }
 
     /// Returns the entry at a position, if the file contains it.

@@ -12,7 +12,7 @@
 
 use super::disclosed::DisclosedRecord;
 use super::read::{self, ObjectReader};
-use super::{ENTRIES_MAX, Evidence, EvidenceError, FORMAT, FORMAT_V2, FORMAT_V3, list};
+use super::{ENTRIES_MAX, Evidence, EvidenceError, FORMAT, FORMAT_V2, FORMAT_V3, FORMAT_V4, list};
 use crate::format::canonical::{Object, Value};
 use crate::format::ids::TreeSize;
 use crate::format::text::base64;
@@ -35,7 +35,7 @@ pub struct EvidenceFile {
     pub evidence: Evidence,
     /// Proofs about the evidence's newest checkpoint; empty in version 1.
     pub outside: OutsideProofs,
-    /// The contents of the subject's records, oldest first; only in version 3.
+    /// The contents of the subject's records or its cached outputs, oldest first; from version 3 on.
     pub contents: Vec<DisclosedRecord>,
 }
 
@@ -100,14 +100,14 @@ impl EvidenceFile {
     /// # Errors
     /// [`EvidenceError`] identifies the invalid part.
     pub fn parse(bytes: &[u8]) -> Result<Self, EvidenceError> {
-        let (format, mut file) = read::open(bytes, &[FORMAT, FORMAT_V2, FORMAT_V3])?;
+        let (format, mut file) = read::open(bytes, &[FORMAT, FORMAT_V2, FORMAT_V3, FORMAT_V4])?;
         let outside = match format {
             FORMAT => OutsideProofs::default(),
             _ => OutsideProofs::from_value(file.take("outside")?)?,
         };
 
         let mut contents = Vec::new();
-        if format == FORMAT_V3 {
+        if format == FORMAT_V3 || format == FORMAT_V4 {
             contents = file.list("contents", ENTRIES_MAX, DisclosedRecord::from_value)?;
             if contents.is_empty() {
                 return Err(read::field_error(
@@ -117,8 +117,14 @@ impl EvidenceFile {
             }
         }
 
+        let evidence = read::evidence(file)?;
+        if !contents.is_empty() && format != format_with_contents(&evidence) {
+            let problem = "expected version 4 for a cached result, and version 3 otherwise";
+            return Err(read::field_error("format", problem));
+        }
+
         Ok(Self {
-            evidence: read::evidence(file)?,
+            evidence,
             outside,
             contents,
         })
@@ -135,7 +141,7 @@ impl EvidenceFile {
         } else {
             let contents = list(&self.contents, DisclosedRecord::to_value);
             self.evidence
-                .to_object(FORMAT_V3)
+                .to_object(format_with_contents(&self.evidence))
                 .with("contents", Some(contents))
         };
         Value::Object(object.with("outside", Some(self.outside.to_value()))).to_text() + "\n"
@@ -260,6 +266,14 @@ impl LinkedTimestamp {
             ("path", path_value(&self.path)),
             ("token", base64(&self.token).into()),
         ]))
+    }
+}
+
+fn format_with_contents(evidence: &Evidence) -> &'static str {
+    if evidence.is_about_result() {
+        FORMAT_V4
+    } else {
+        FORMAT_V3
     }
 }
 

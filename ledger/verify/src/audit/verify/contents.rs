@@ -4,13 +4,16 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::{Fault, Finding, quoted};
 use crate::audit::contents::cipher::{ValueKey, key_id};
+use crate::audit::contents::output::{self, OUTPUT_ROLE};
 use crate::audit::contents::packing::{Form, KEY_ROLE};
 use crate::audit::contents::piece::Piece;
 use crate::audit::evidence::disclosed::DisclosedRecord;
-use crate::entry::tenant::ENCRYPTED_MEDIA_TYPE;
-use crate::entry::{Body, Entry, Subject};
+use crate::entry::tenant::{ENCRYPTED_MEDIA_TYPE, has_own_key};
+use crate::entry::{Body, Entry, Subject, Write};
 use crate::format::digest::sha3_256;
 use crate::format::ids::Seq;
 
@@ -53,7 +56,8 @@ pub struct Content {
 }
 
 impl Contents {
-    /// Returns the content that a record has under a role, such as `request` or `answer`.
+    /// Returns the content that a record has under a role, such as `request` or `answer`. A
+    /// `cache.write` has the role `output`.
     pub fn get(&self, record: Seq, role: &str) -> Option<&Content> {
         self.by_record.get(&record)?.get(role)
     }
@@ -108,6 +112,12 @@ impl Contents {
         role: &str,
         stored: &[u8],
     ) -> Result<(), Box<Finding>> {
+        if let Body::Write(write) = &entry.body
+            && role == OUTPUT_ROLE
+        {
+            return self.add_output(entry, write, key, stored);
+        }
+
         let seq = entry.seq;
         let name = quoted(role);
         let recorded = match &entry.body {
@@ -149,25 +159,58 @@ impl Contents {
         self.count(seq, &piece)?;
         piece.whole().ok_or_else(malformed)?;
 
+        self.insert(entry, role, media_type, piece);
+        Ok(())
+    }
+
+    fn add_output(
+        &mut self,
+        entry: &Entry,
+        write: &Write,
+        key: &[u8; 32],
+        stored: &[u8],
+    ) -> Result<(), Box<Finding>> {
+        let seq = entry.seq;
+        if write.output_hash != sha3_256(stored) {
+            return Err(changed(seq, "its output is not the one that was recorded"));
+        }
+
+        let opened = if has_own_key(&write.media_type) {
+            output::decrypt(key, &entry.tenant, stored)
+        } else if write.media_type.starts_with(ENCRYPTED_MEDIA_TYPE) {
+            return Err(unreadable(seq, "its output has no key of its own"));
+        } else {
+            let plain = (write.media_type.clone(), Bytes::copy_from_slice(stored));
+            (*key == [0; 32]).then_some(plain)
+        };
+        let wrong_key = || changed(seq, "the key in the file is not that of its output");
+        let (media_type, plaintext) = opened.ok_or_else(wrong_key)?;
+
+        let piece = Piece::plain(plaintext);
+        self.count(seq, &piece)?;
+        self.insert(entry, OUTPUT_ROLE, media_type, piece);
+        Ok(())
+    }
+
+    fn insert(&mut self, entry: &Entry, role: &str, media_type: String, piece: Piece) {
         let content = Content {
             subject: entry.subject.clone(),
             media_type,
             piece: Arc::new(piece),
         };
-        self.by_record
-            .entry(seq)
-            .or_default()
-            .insert(role.to_owned(), content);
-        Ok(())
+        let contents = self.by_record.entry(entry.seq).or_default();
+        contents.insert(role.to_owned(), content);
     }
 
     /// Returns [`UNBOUND_CAVEAT`], if it applies.
     #[doc(hidden)]
     pub fn caveat(&self) -> Option<String> {
         let is_bound = |content: &Content| {
-            BINDING_MEDIA_TYPES
-                .iter()
-                .any(|known| content.media_type.starts_with(known))
+            // An output commits to its key.
+            matches!(content.subject, Subject::Fingerprint(_))
+                || BINDING_MEDIA_TYPES
+                    .iter()
+                    .any(|known| content.media_type.starts_with(known))
         };
         let are_bound = self.iter().all(|(_, _, content)| is_bound(content));
         (!are_bound).then(|| UNBOUND_CAVEAT.to_owned())

@@ -41,13 +41,15 @@ impl CheckedEntry<'_> {
     }
 }
 
-/// Checks every entry and records the findings.
+/// Checks every entry and records the findings. Evidence that `has_outputs` may also show why their
+/// model was superseded.
 pub(super) fn check_entries<'a>(
     evidence: &'a Evidence,
+    has_outputs: bool,
     notes: &[CheckedNote],
     findings: &mut Vec<Finding>,
 ) -> Vec<CheckedEntry<'a>> {
-    let check = |source| check_entry(source, evidence, notes, findings);
+    let check = |source| check_entry(source, evidence, has_outputs, notes, findings);
     evidence.entries.iter().map(check).collect()
 }
 
@@ -117,6 +119,7 @@ fn outputs(body: &Body) -> Vec<[u8; 32]> {
 fn check_entry<'a>(
     source: &'a EvidenceEntry,
     evidence: &Evidence,
+    has_outputs: bool,
     notes: &[CheckedNote],
     findings: &mut Vec<Finding>,
 ) -> CheckedEntry<'a> {
@@ -150,7 +153,7 @@ fn check_entry<'a>(
 
     match Entry::parse(line) {
         Ok(entry) => {
-            let problem = content_problems(&entry, source, evidence, note)
+            let problem = content_problems(&entry, source, evidence, has_outputs, note)
                 .or_else(|| seal_problem(&entry, line, note));
             checked.about_subject = is_about(&entry, evidence);
             checked.entry = Some(entry);
@@ -194,6 +197,7 @@ fn content_problems(
     entry: &Entry,
     source: &EvidenceEntry,
     evidence: &Evidence,
+    has_outputs: bool,
     note: &CheckedNote,
 ) -> Option<Finding> {
     let tampered = |code, problem: &str| Finding::tampered(code, source.index, problem);
@@ -202,7 +206,10 @@ fn content_problems(
         return Some(tampered("entry-seq", problem).diff(source.index, entry.seq));
     }
 
-    if !belongs(entry, evidence) {
+    let is_cause = has_outputs
+        && entry.tenant == evidence.tenant
+        && matches!(entry.body, Body::ModelSupersede(_));
+    if !belongs(entry, evidence) && !is_cause {
         let problem = "the entry belongs to a different tenant or subject than the evidence";
         let expected = format!(
             "{} of {}",

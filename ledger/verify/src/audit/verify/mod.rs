@@ -154,7 +154,8 @@ fn verify(
     let mut notes = notes::check_notes(evidence, check, &mut findings);
     let mut outside = audit.judge_evidence(evidence, newest, &mut notes, &mut findings);
 
-    let entries = entries::check_entries(evidence, &notes, &mut findings);
+    let has_outputs = !disclosed.is_empty() && evidence.is_about_result();
+    let entries = entries::check_entries(evidence, has_outputs, &notes, &mut findings);
     entries::check_values(evidence, &entries, &mut findings);
     lifecycle::check_order(&entries, &mut findings);
 
@@ -194,7 +195,7 @@ fn verify(
         caveats,
     };
 
-    let omission = if disclosed.is_empty() {
+    let omission = if disclosed.is_empty() || omissions::is_result_only(&own) {
         omissions::find_gap(&own, &evidence.claims, expected)
     } else {
         omissions::find_missing_turn(&own, &contents)

@@ -6,6 +6,7 @@ use crate::audit::contents::packing::Dependencies;
 use crate::audit::evidence::Claim;
 use crate::audit::evidence::disclosed::is_export;
 use crate::entry::{Body, Entry, Subject, tenant};
+use crate::format::fingerprint::Pattern;
 
 /// Returns a finding if an entry is missing between those of the subject that a file shows.
 pub(super) fn find_gap(
@@ -62,6 +63,14 @@ pub(super) fn find_missing_turn(entries: &[&Entry], contents: &Contents) -> Opti
         seq,
         problem,
     ))
+}
+
+/// Returns whether the entries are about a `result-only` fingerprint. Strangers share one, so a file
+/// has only those of one result.
+pub(super) fn is_result_only(entries: &[&Entry]) -> bool {
+    entries.iter().any(|entry| {
+        matches!(&entry.body, Body::Write(write) if write.fields.pattern() == Pattern::ResultOnly)
+    })
 }
 
 fn entries_missing(neighbour: &Entry, problem: impl Into<String>) -> Finding {
