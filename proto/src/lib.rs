@@ -104,6 +104,7 @@ mod tests {
                 "candor.audit.v1.AuditService",
                 "candor.audit.v1.BackupService",
                 "candor.cache.v1.CacheService",
+                "candor.cache.v1.ResultService",
                 "candor.cluster.v1.ClusterService",
                 "candor.cluster.v1.KeyService",
                 "candor.raft.v1.PeerService",

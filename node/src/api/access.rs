@@ -2,8 +2,8 @@
 //! `docs/reference/rights.md` shows it.
 
 use super::principal::Right::{
-    self, Admin, Anchor, Append, Audit, AuditAll, Backup, Entries, Metrics, Operate, Read, SignIn,
-    Write,
+    self, Admin, Anchor, Append, Audit, AuditAll, Backup, Entries, Invalidate, Metrics, Operate,
+    Read, SignIn, Write,
 };
 
 /// Each call with the rights that permit it. Any one of them is sufficient.
@@ -14,16 +14,19 @@ pub const CALLS: [(&str, &[Right]); 60] = [
     ("/candor.cache.v1.CacheService/set", &[Append, Write]),
     ("/candor.cache.v1.CacheService/batch_set", &[Append, Write]),
     ("/candor.cache.v1.CacheService/supersede", &[Write]),
-    ("/candor.cache.v1.CacheService/revoke", &[Write]),
+    ("/candor.cache.v1.CacheService/revoke", &[Write, Invalidate]),
     ("/candor.cache.v1.CacheService/reinstate", &[Write]),
-    ("/candor.cache.v1.CacheService/supersede_model", &[Write]),
+    (
+        "/candor.cache.v1.CacheService/supersede_model",
+        &[Write, Invalidate],
+    ),
     (BATCH_ADD, &[Append, Write, Anchor]),
     ("/candor.record.v1.RecordService/find", SEARCH),
     (
         "/candor.record.v1.RecordService/read_content",
         &[Read, Audit, AuditAll, Anchor, Entries],
     ),
-    (ERASE, &[Write]),
+    ("/candor.record.v1.RecordService/erase", &[Write]),
     ("/candor.record.v1.SearchService/batch_find", SEARCH),
     (
         "/candor.record.v1.TenantService/get_register",
@@ -137,15 +140,30 @@ pub const CALLS: [(&str, &[Right]); 60] = [
     ("GET /readyz", &[]),
 ];
 
+/// The calls that came after [`CALLS`], whose length is a part of its type.
+const LATER_CALLS: &[(&str, &[Right])] = &[
+    (STORE, &[Append, Write]),
+    ("/candor.cache.v1.ResultService/reinstate_model", &[Write]),
+    (
+        "/candor.cache.v1.ResultService/count_results",
+        &[Read, Write, Audit, Entries, Invalidate],
+    ),
+    (
+        "/candor.cache.v1.ResultService/find_writes",
+        &[Read, Audit, Entries],
+    ),
+    ("/candor.record.v1.ErasureService/batch_erase", &[Write]),
+    ("/candor.record.v1.ReadService/batch_read", &[Read, Audit]),
+    ("/candor.record.v1.ReadService/search", SEARCH),
+];
+
 /// `audit-all` shows every entry anyway, and without a search its holder would have to read them all.
 const SEARCH: &[Right] = &[Read, Audit, AuditAll, Anchor, Entries];
 
 /// The call that adds records.
 pub(crate) const BATCH_ADD: &str = "/candor.record.v1.RecordService/batch_add";
-/// The call that erases a value.
-const ERASE: &str = "/candor.record.v1.RecordService/erase";
-/// The call that erases several. It has the rights of [`ERASE`].
-const BATCH_ERASE: &str = "/candor.record.v1.ErasureService/batch_erase";
+/// The call that stores results, and refreshes them.
+pub(crate) const STORE: &str = "/candor.cache.v1.ResultService/store";
 /// The route for entry bundles, which contain the entries of every tenant.
 pub const ENTRY_TILES: &str = "GET /tile/entries/";
 /// The metrics route. Without TLS, which means on loopback, it needs no credentials.
@@ -153,13 +171,10 @@ pub const METRICS: &str = "GET /metrics";
 
 /// Returns the rights that permit a call. An unknown call has none, so nobody may make it.
 pub fn rights_for(call: &str) -> &'static [Right] {
-    let call = match call {
-        BATCH_ERASE => ERASE,
-        "/candor.record.v1.ReadService/batch_read" => return &[Read, Audit],
-        "/candor.record.v1.ReadService/search" => return SEARCH,
-        _ => call,
-    };
-    let entry = CALLS.iter().find(|(name, _)| *name == call);
+    let entry = CALLS
+        .iter()
+        .chain(LATER_CALLS)
+        .find(|(name, _)| *name == call);
     entry.map_or(&[], |(_, rights)| rights)
 }
 
@@ -172,7 +187,7 @@ pub fn table() -> String {
         " --- |".repeat(Right::KNOWN.len() + 1)
     );
 
-    let rows = CALLS.iter().map(|(call, rights)| {
+    let rows = CALLS.iter().chain(LATER_CALLS).map(|(call, rights)| {
         // A call without rights is open to anyone who can reach the port.
         let is_allowed = |right: &Right| rights.is_empty() || rights.contains(right);
         let mark = |right: &Right| if is_allowed(right) { " ✓ |" } else { " |" };

@@ -42,6 +42,8 @@ pub enum Right {
     Write,
     /// Create short-lived tokens for the tenant's users of single sign-on, and change their roles.
     SignIn,
+    /// Refresh and revoke results, and retire model versions. It undoes and erases nothing.
+    Invalidate,
 }
 
 impl Right {
@@ -60,6 +62,7 @@ impl Right {
         Self::Entries,
         Self::Admin,
         Self::SignIn,
+        Self::Invalidate,
     ];
 
     /// The first rights of [`Right::KNOWN`]. The length is a part of the type, and so stays.
@@ -89,6 +92,7 @@ impl Right {
             Self::Backup => "backup",
             Self::Entries => "entries",
             Self::Gateway => "gateway",
+            Self::Invalidate => "invalidate",
             Self::Metrics => "metrics",
             Self::Operate => "operate",
             Self::Read => "read",

@@ -7,6 +7,7 @@ use candor_proto::access_v1::access_service_server::AccessServiceServer;
 use candor_proto::audit_v1::audit_service_server::AuditServiceServer;
 use candor_proto::audit_v1::backup_service_server::BackupServiceServer;
 use candor_proto::cache_v1::cache_service_server::CacheServiceServer;
+use candor_proto::cache_v1::result_service_server::ResultServiceServer;
 use candor_proto::cluster_v1::cluster_service_server::ClusterServiceServer;
 use candor_proto::cluster_v1::key_service_server::KeyServiceServer;
 use candor_proto::coalesce::CoalescingStream;
@@ -68,6 +69,11 @@ pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Ve
         .add_service(health)
         .add_service(
             CacheServiceServer::new(Service(Arc::clone(api)))
+                .max_decoding_message_size(limit)
+                .max_encoding_message_size(limit),
+        )
+        .add_service(
+            ResultServiceServer::new(Service(Arc::clone(api)))
                 .max_decoding_message_size(limit)
                 .max_encoding_message_size(limit),
         )
@@ -229,6 +235,7 @@ async fn report_health<E: Env>(api: Arc<Api<E>>, reporter: tonic_health::server:
                 "",
                 "candor.access.v1.AccessService",
                 "candor.cache.v1.CacheService",
+                "candor.cache.v1.ResultService",
                 "candor.audit.v1.AuditService",
                 "candor.audit.v1.BackupService",
                 "candor.cluster.v1.ClusterService",

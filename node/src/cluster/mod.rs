@@ -15,6 +15,7 @@ pub mod keys;
 pub mod members;
 pub mod monitors;
 mod new_member;
+pub(crate) mod outputs;
 pub mod peers;
 pub mod redo;
 mod redundant_copy;

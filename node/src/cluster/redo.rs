@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::time::Duration;
 
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Body, Entry, RecordAdd, Revocation, Subject, SupersedeBy, tenant};
@@ -23,12 +24,15 @@ use super::events::{self, Event};
 use super::members::Cluster;
 use crate::commit::outcome;
 use crate::commit::proposer::WaitsFor;
+use crate::data::queries;
 use crate::env::{Disk, Env, MODE_PUBLIC};
 use crate::error::{ApiError, ErrorCode};
 
 const PATH: &str = "redo.json";
 /// The number of erasures of lost values that wait together.
 const ERASURES_AT_ONCE: usize = 128;
+/// The interval at which a reinstatement checks whether its model's results have all ended.
+const CASCADE_POLL: Duration = Duration::from_millis(20);
 
 /// The work that a restore leaves for the node's first start.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -94,6 +98,18 @@ impl Redo {
             // The lost entries used newer rules than the backup.
             if rules_for(&operation) > rules() {
                 cluster.upgrade_rules(ACTOR).await?;
+            }
+
+            // A later retirement of its successor would be refused without the reinstatement.
+            if let Operation::ModelSupersede(change) = &operation
+                && operation.reinstates_model()
+            {
+                let state = &cluster.ledger.state;
+                let is_cascading =
+                    || queries::is_cascading(&*state.read(), &entry.tenant, &change.from);
+                while is_cascading()? {
+                    tokio::time::sleep(CASCADE_POLL).await;
+                }
             }
 
             match repeat(cluster, &entry.tenant, &operation).await {

@@ -39,6 +39,19 @@ pub fn model_superseded_by<V: StateView>(
     })
 }
 
+/// Returns whether results of a superseded model still await their entries. Until they have them,
+/// it cannot be reinstated.
+pub fn is_cascading<V: StateView>(
+    view: &V,
+    tenant: &str,
+    model: &Model,
+) -> Result<bool, ViewError> {
+    Ok(match model_superseded_by(view, tenant, model)? {
+        Some(cause) => view.get(&Key::Cascade { cause })?.is_some(),
+        None => false,
+    })
+}
+
 /// Returns when a tick next has work: immediately after a model was superseded, otherwise at the
 /// earliest deadline.
 pub fn next_work<V: StateView>(view: &V) -> Result<Option<Micros>, ViewError> {

@@ -235,8 +235,8 @@ pub struct GetAsOfRequest {
     /// appends its own entry.
     #[prost(string, tag = "1")]
     pub request_id: ::prost::alloc::string::String,
-    /// Fingerprint to look up. `result-only` fingerprints are refused, as in a get; `semantic` ones
-    /// need no match here.
+    /// Fingerprint to look up. `result-only` fingerprints are refused before version 6 of the rules;
+    /// `semantic` ones need no match here.
     #[prost(string, tag = "2")]
     pub fingerprint: ::prost::alloc::string::String,
     /// Wait until the read's own entry is COMMITTED or SEALED (default). A sealed entry proves that
@@ -304,8 +304,7 @@ pub mod get_as_of_response {
 /// A result that was ACTIVE at an earlier time. Unlike a Hit, it may no longer be ACTIVE.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PastResult {
-    /// The output. Absent if neither this node nor the members it queried still have it: nodes only
-    /// re-fetch the values of ACTIVE results.
+    /// The output. Absent if it was erased or removed, or the members that have it do not respond.
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub value: ::core::option::Option<::prost::bytes::Bytes>,
     /// Media type given by the writer.
@@ -724,6 +723,166 @@ pub struct ModelSuperseded {
     /// The replacement version.
     #[prost(message, optional, tag = "2")]
     pub to: ::core::option::Option<ModelVersion>,
+}
+/// Another name of a result: under an earlier tenant key, or with its output in the other form.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Alias {
+    /// The fingerprint under that name.
+    #[prost(string, tag = "1")]
+    pub fingerprint: ::prost::alloc::string::String,
+    /// `sha3-256:<64 hex>` of the same output under that name. If it is empty, the alias bars the
+    /// result while the fingerprint is REVOKED, whatever its output.
+    #[prost(string, tag = "2")]
+    pub output_hash: ::prost::alloc::string::String,
+}
+/// One result to store, with its conditions. None of them is recorded.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoreItem {
+    /// The result.
+    #[prost(message, optional, tag = "1")]
+    pub item: ::core::option::Option<SetItem>,
+    /// Refreshes the fingerprint first, if another output is ACTIVE. Needs `invalidate` or `write`.
+    #[prost(bool, tag = "2")]
+    pub replace: bool,
+    /// At most 1,024 other names.
+    #[prost(message, repeated, tag = "3")]
+    pub aliases: ::prost::alloc::vec::Vec<Alias>,
+}
+/// Stores several results.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoreRequest {
+    /// 1 to 256 results, each with its own request ID. Together they must fit in one message.
+    #[prost(message, repeated, tag = "1")]
+    pub items: ::prost::alloc::vec::Vec<StoreItem>,
+    /// As in SetRequest, for all items.
+    #[prost(enumeration = "super::super::audit::v1::Acknowledgement", tag = "2")]
+    pub wait_for: i32,
+    /// As in SetRequest.
+    #[prost(uint64, tag = "3")]
+    pub known_size: u64,
+}
+/// The response to Store.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoreResponse {
+    /// One result per item, in the order of the items.
+    #[prost(message, repeated, tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<StoreResult>,
+    /// The checkpoint for all proofs in `results`; absent if there are none.
+    #[prost(message, optional, tag = "2")]
+    pub checkpoint: ::core::option::Option<super::super::audit::v1::CheckpointProof>,
+}
+/// The outcome of one item of Store.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoreResult {
+    /// Exactly one is set.
+    #[prost(oneof = "store_result::Outcome", tags = "1, 2")]
+    pub outcome: ::core::option::Option<store_result::Outcome>,
+}
+/// Nested message and enum types in `StoreResult`.
+pub mod store_result {
+    /// Exactly one is set.
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Outcome {
+        /// The item was decided like one of BatchSet.
+        #[prost(message, tag = "1")]
+        Set(super::SetResult),
+        /// The item was not stored, and has no entry.
+        #[prost(message, tag = "2")]
+        Alias(super::AliasMatch),
+    }
+}
+/// An alias under which the ledger already knows a result.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AliasMatch {
+    /// Its position in `aliases`.
+    #[prost(uint32, tag = "1")]
+    pub index: u32,
+    /// REVOKED, ERASED or SUPERSEDED if it bars the result. ACTIVE only for an alias with the item's
+    /// own fingerprint: send the output in that form to renew it.
+    #[prost(enumeration = "super::super::audit::v1::ResultState", tag = "2")]
+    pub state: i32,
+    /// The sequence number of an entry about the result under that name.
+    #[prost(uint64, tag = "3")]
+    pub seq: u64,
+}
+/// Reinstates a model version.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReinstateModelRequest {
+    /// Client-generated request ID: a UUIDv7 in canonical lower-case form.
+    #[prost(string, tag = "1")]
+    pub request_id: ::prost::alloc::string::String,
+    /// The superseded version.
+    #[prost(message, optional, tag = "2")]
+    pub model: ::core::option::Option<ModelVersion>,
+    /// Human-readable reason, 1 to 1,024 bytes of UTF-8. Omit personal data: entries are immutable.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+    /// Wait until the entry is COMMITTED or SEALED (default).
+    #[prost(enumeration = "super::super::audit::v1::Acknowledgement", tag = "4")]
+    pub wait_for: i32,
+    /// Size of the latest checkpoint the client has verified; 0 when it has none.
+    #[prost(uint64, tag = "5")]
+    pub known_size: u64,
+}
+/// The response to ReinstateModel.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReinstateModelResponse {
+    /// The `model.supersede` entry.
+    #[prost(message, optional, tag = "1")]
+    pub recorded: ::core::option::Option<super::super::audit::v1::Recorded>,
+    /// The checkpoint for the proof; absent until the entry is sealed.
+    #[prost(message, optional, tag = "2")]
+    pub checkpoint: ::core::option::Option<super::super::audit::v1::CheckpointProof>,
+}
+/// Requests the numbers of ACTIVE results.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CountResultsRequest {
+    /// The model's name; empty for all models.
+    #[prost(string, tag = "1")]
+    pub model_name: ::prost::alloc::string::String,
+    /// `next_page_token` of the previous response; empty for the first page.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub page_token: ::prost::bytes::Bytes,
+}
+/// One page of counts. A version can continue on the next page, where the rest is counted.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CountResultsResponse {
+    /// The versions that have results on this page.
+    #[prost(message, repeated, tag = "1")]
+    pub counts: ::prost::alloc::vec::Vec<ResultCount>,
+    /// Empty on the last page.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub next_page_token: ::prost::bytes::Bytes,
+}
+/// The number of results that are ACTIVE by their entries, for one model version.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResultCount {
+    /// The version.
+    #[prost(message, optional, tag = "1")]
+    pub model: ::core::option::Option<ModelVersion>,
+    /// The number.
+    #[prost(uint64, tag = "2")]
+    pub results: u64,
+}
+/// Requests the writes of certain outputs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindWritesRequest {
+    /// 1 to 1,024 digests, each `sha3-256:<64 hex>`.
+    #[prost(string, repeated, tag = "1")]
+    pub output_hashes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The sequence number at which to start.
+    #[prost(uint64, tag = "2")]
+    pub from_seq: u64,
+}
+/// One page of writes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindWritesResponse {
+    /// The tenant's `cache.write` entries, oldest first, each without its line feed.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub lines: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// `from_seq` of the next page; absent at the end of the ledger.
+    #[prost(uint64, optional, tag = "2")]
+    pub next_seq: ::core::option::Option<u64>,
 }
 /// The reason for a cache miss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -1718,6 +1877,544 @@ pub mod cache_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "candor.cache.v1.CacheService";
     impl<T> tonic::server::NamedService for CacheServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod result_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Stores results under conditions, reinstates models, and lists what the cache holds. Nodes of
+    /// 0.4.0 and earlier lack it, so a client uses it from version 6 of the rules on.
+    #[derive(Debug, Clone)]
+    pub struct ResultServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl ResultServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> ResultServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ResultServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ResultServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Like BatchSet, but a result can replace the ACTIVE one, and a bar under another name stops it.
+        pub async fn store(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StoreRequest>,
+        ) -> std::result::Result<tonic::Response<super::StoreResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.cache.v1.ResultService/Store",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("candor.cache.v1.ResultService", "Store"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lets a superseded model version have new results. Its earlier ones stay ended. Appends a
+        /// `model.supersede` whose `to` is its `from`.
+        pub async fn reinstate_model(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReinstateModelRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReinstateModelResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.cache.v1.ResultService/ReinstateModel",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("candor.cache.v1.ResultService", "ReinstateModel"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Counts the ACTIVE results of each model version. Appends nothing, and proves nothing.
+        pub async fn count_results(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CountResultsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CountResultsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.cache.v1.ResultService/CountResults",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("candor.cache.v1.ResultService", "CountResults"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Finds the writes of certain outputs by reading the ledger. Appends nothing, and proves nothing.
+        pub async fn find_writes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FindWritesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FindWritesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.cache.v1.ResultService/FindWrites",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("candor.cache.v1.ResultService", "FindWrites"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod result_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ResultServiceServer.
+    #[async_trait]
+    pub trait ResultService: std::marker::Send + std::marker::Sync + 'static {
+        /// Like BatchSet, but a result can replace the ACTIVE one, and a bar under another name stops it.
+        async fn store(
+            &self,
+            request: tonic::Request<super::StoreRequest>,
+        ) -> std::result::Result<tonic::Response<super::StoreResponse>, tonic::Status>;
+        /// Lets a superseded model version have new results. Its earlier ones stay ended. Appends a
+        /// `model.supersede` whose `to` is its `from`.
+        async fn reinstate_model(
+            &self,
+            request: tonic::Request<super::ReinstateModelRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReinstateModelResponse>,
+            tonic::Status,
+        >;
+        /// Counts the ACTIVE results of each model version. Appends nothing, and proves nothing.
+        async fn count_results(
+            &self,
+            request: tonic::Request<super::CountResultsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CountResultsResponse>,
+            tonic::Status,
+        >;
+        /// Finds the writes of certain outputs by reading the ledger. Appends nothing, and proves nothing.
+        async fn find_writes(
+            &self,
+            request: tonic::Request<super::FindWritesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FindWritesResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Stores results under conditions, reinstates models, and lists what the cache holds. Nodes of
+    /// 0.4.0 and earlier lack it, so a client uses it from version 6 of the rules on.
+    #[derive(Debug)]
+    pub struct ResultServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ResultServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ResultServiceServer<T>
+    where
+        T: ResultService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/candor.cache.v1.ResultService/Store" => {
+                    #[allow(non_camel_case_types)]
+                    struct StoreSvc<T: ResultService>(pub Arc<T>);
+                    impl<
+                        T: ResultService,
+                    > tonic::server::UnaryService<super::StoreRequest> for StoreSvc<T> {
+                        type Response = super::StoreResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StoreRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ResultService>::store(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = StoreSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/candor.cache.v1.ResultService/ReinstateModel" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReinstateModelSvc<T: ResultService>(pub Arc<T>);
+                    impl<
+                        T: ResultService,
+                    > tonic::server::UnaryService<super::ReinstateModelRequest>
+                    for ReinstateModelSvc<T> {
+                        type Response = super::ReinstateModelResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReinstateModelRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ResultService>::reinstate_model(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReinstateModelSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/candor.cache.v1.ResultService/CountResults" => {
+                    #[allow(non_camel_case_types)]
+                    struct CountResultsSvc<T: ResultService>(pub Arc<T>);
+                    impl<
+                        T: ResultService,
+                    > tonic::server::UnaryService<super::CountResultsRequest>
+                    for CountResultsSvc<T> {
+                        type Response = super::CountResultsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CountResultsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ResultService>::count_results(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CountResultsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/candor.cache.v1.ResultService/FindWrites" => {
+                    #[allow(non_camel_case_types)]
+                    struct FindWritesSvc<T: ResultService>(pub Arc<T>);
+                    impl<
+                        T: ResultService,
+                    > tonic::server::UnaryService<super::FindWritesRequest>
+                    for FindWritesSvc<T> {
+                        type Response = super::FindWritesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FindWritesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ResultService>::find_writes(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FindWritesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ResultServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "candor.cache.v1.ResultService";
+    impl<T> tonic::server::NamedService for ResultServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -7,11 +7,13 @@
 
 use bytes::Bytes;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
-use candor_ledger::entry::{Entry, ReadAsOf, Subject};
+use candor_ledger::entry::{Body, Entry, Model, ReadAsOf, Subject};
 use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::rules::{self, Effective, Operation, Past, PastBuilder, PastError};
+use candor_ledger::rules::{
+    self, Effective, Operation, PastBuilder, PastError, StateView as _, StoredResult,
+};
 use candor_ledger::time::Micros;
 use candor_proto::audit_v1::Acknowledgement;
 use candor_proto::cache_v1::get_as_of_request::AsOf;
@@ -24,7 +26,6 @@ use super::convert::parse_entry;
 use super::proofs::{ProofBase, not_sealed};
 use super::{Api, convert};
 use crate::cluster::peers::{FETCH_TIMEOUT, Source};
-use crate::data::queries;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
@@ -59,7 +60,7 @@ impl<E: Env> Api<E> {
             }
             None => return Err(ApiError::field("as_of", "expected `size` or `time`")),
         };
-        let past = self.reconstruct_past(call, fingerprint, &point).await?;
+        let state = self.reconstruct_past(call, fingerprint, &point).await?;
 
         let operation = Operation::ReadAsOf(rules::ReadAsOf {
             fingerprint,
@@ -84,7 +85,7 @@ impl<E: Env> Api<E> {
             .ok_or_else(|| not_sealed(point.last))?;
 
         let (recorded, _) = self.describe_entry(submitted, Some(&base))?;
-        let outcome = self.past_outcome(call, past.state, &base).await?;
+        let outcome = self.past_outcome(call, state, &base).await?;
         let moment = point
             .line
             .map(|line| self.proof(point.last, Some(line), Some(&base)));
@@ -192,10 +193,22 @@ impl<E: Env> Api<E> {
         call: &Call,
         fingerprint: Fingerprint,
         point: &Moment,
-    ) -> Result<Past, ApiError> {
+    ) -> Result<Effective, ApiError> {
         let tenant = call.principal.tenant.as_str();
         let size = point.position.as_of;
         let subject = Subject::Fingerprint(fingerprint);
+
+        // An export reads each output as of its write, which no earlier event can affect.
+        if let Some(line) = &point.line {
+            let entry = parse_entry(line)?;
+            if entry.tenant == tenant
+                && entry.subject == subject
+                && let Some(stored) = StoredResult::written_by(&entry)
+            {
+                return Ok(Effective::Active(stored));
+            }
+        }
+
         let newest = rules::lifecycle(&*self.ledger.state.read(), tenant, &subject)?;
 
         let mut next = newest.map(|newest| newest.last);
@@ -216,15 +229,36 @@ impl<E: Env> Api<E> {
             self.yield_periodically(call, &mut events_read).await?;
         }
 
-        let superseded_at = match replay.model() {
+        let supersession = match replay.model() {
             None => None,
-            Some(model) => queries::model_superseded_by(&*self.ledger.state.read(), tenant, model)?,
+            Some(model) => self.latest_supersession(call, model, size).await?,
         };
-        let supersession = match superseded_at {
-            Some(seq) if size.covers(seq) => Some(self.entry(call, seq).await?),
-            _ => None,
-        };
-        replay.end(supersession.as_ref()).map_err(replay_error)
+        let past = replay.end(supersession.as_ref()).map_err(replay_error)?;
+        Ok(past.state)
+    }
+
+    /// Returns the latest `model.supersede` from a model among the first `size` entries.
+    async fn latest_supersession(
+        &self,
+        call: &Call,
+        model: &Model,
+        size: TreeSize,
+    ) -> Result<Option<Entry>, ApiError> {
+        let subject = Subject::Model(model.clone());
+        let newest =
+            rules::lifecycle(&*self.ledger.state.read(), &call.principal.tenant, &subject)?;
+
+        let mut next = newest.map(|newest| newest.last);
+        let mut events_read = 0;
+        while let Some(seq) = next {
+            let event = self.entry(call, seq).await?;
+            if size.covers(seq) && matches!(event.body, Body::ModelSupersede(_)) {
+                return Ok(Some(event));
+            }
+            next = event.subject_prev;
+            self.yield_periodically(call, &mut events_read).await?;
+        }
+        Ok(None)
     }
 
     /// Periodically yields to other tasks, and fails once the deadline has passed.
@@ -277,10 +311,21 @@ impl<E: Env> Api<E> {
         }))
     }
 
-    /// Reads a value locally, or else from the first member that has it. A node that caught up from
-    /// a snapshot has no values of results that are no longer ACTIVE.
+    /// Reads a value locally, or else from the first member that has it. A node that is catching
+    /// up from a snapshot fetches the outputs of ended results last.
     async fn stored_value(&self, call: &Call, output_hash: &[u8; 32]) -> Option<Bytes> {
         let tenant = &call.principal.tenant;
+        // A member that is behind may still have the bytes.
+        if self
+            .ledger
+            .state
+            .read()
+            .is_erased(tenant, output_hash)
+            .ok()?
+        {
+            return None;
+        }
+
         let matches_hash = |value: &Bytes| sha3_256(value) == *output_hash;
         if let Ok(Some(value)) = self.ledger.reader.fetch_value(tenant, output_hash).await {
             return Some(Bytes::from(value)).filter(matches_hash);

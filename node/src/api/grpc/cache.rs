@@ -25,7 +25,7 @@ use super::call::Call;
 use super::convert;
 use super::convert::FieldPrefix;
 use super::proofs::ProofBase;
-use super::submission::AppliedOperation;
+use super::submission::{AppliedOperation, PendingOperation};
 use crate::commit::proposer::WaitsFor;
 use crate::data::store::none_if_damaged;
 use crate::env::Env;
@@ -129,12 +129,7 @@ impl<E: Env> Api<E> {
             .set_items(call, request.items, &options, FieldPrefix::Items)
             .await?;
 
-        let results = results.into_iter().map(|result| {
-            result.unwrap_or_else(|error| SetResult {
-                recorded: None,
-                outcome: Some(set_result::Outcome::Error(item_error(error))),
-            })
-        });
+        let results = results.into_iter().map(set_result_or_error);
         Ok(BatchSetResponse {
             results: results.collect(),
             checkpoint,
@@ -422,7 +417,17 @@ impl<E: Env> Api<E> {
                 at,
             )
         });
-        let decided = self.wait_for_outcomes(call, queued.collect()).await;
+        self.respond_to_sets(call, queued.collect(), options).await
+    }
+
+    /// Waits for queued sets, and builds their results.
+    pub(super) async fn respond_to_sets(
+        &self,
+        call: &Call,
+        queued: Vec<Result<PendingOperation, ApiError>>,
+        options: &ProofOptions,
+    ) -> Result<(Vec<Result<SetResult, ApiError>>, Option<CheckpointProof>), ApiError> {
+        let decided = self.wait_for_outcomes(call, queued).await;
         let base = self.sealed_base(call, options, &decided).await?;
 
         let mut proved = false;
@@ -571,6 +576,14 @@ fn into_answer(outcome: Outcome) -> Result<Answer, ApiError> {
         Outcome::Answered(answered) => Ok(answered.answer),
         other => Err(unexpected(&other)),
     }
+}
+
+/// Turns the error of one item of a batch into its result.
+pub(super) fn set_result_or_error(result: Result<SetResult, ApiError>) -> SetResult {
+    result.unwrap_or_else(|error| SetResult {
+        recorded: None,
+        outcome: Some(set_result::Outcome::Error(item_error(error))),
+    })
 }
 
 fn set_outcome(answer: Answer) -> Result<set_result::Outcome, ApiError> {

@@ -146,11 +146,15 @@ pub(super) fn set(
 }
 
 pub(super) fn supersede(request: &SupersedeRequest) -> Result<Operation, ApiError> {
-    Ok(Operation::Supersede(Supersede {
+    let operation = Operation::Supersede(Supersede {
         fingerprint: fingerprint(&request.fingerprint, "fingerprint")?,
         successor: fingerprint(&request.successor, "successor")?,
         reason: request.reason.clone(),
-    }))
+    });
+    if operation.is_refresh() {
+        return Err(ApiError::field("successor", "is the result itself"));
+    }
+    Ok(operation)
 }
 
 pub(super) fn revoke(request: &RevokeRequest) -> Result<Operation, ApiError> {
@@ -164,21 +168,25 @@ pub(super) fn reinstate(request: &ReinstateRequest) -> Result<Operation, ApiErro
 }
 
 pub(super) fn supersede_model(request: &SupersedeModelRequest) -> Result<Operation, ApiError> {
-    let model = |side: &Option<wire::ModelVersion>, field: &str| {
-        let side = side
-            .as_ref()
-            .ok_or_else(|| ApiError::field(field, "missing"))?;
-        Ok::<_, ApiError>(Model {
-            name: side.name.clone(),
-            version: side.version.clone(),
-        })
-    };
-
-    Ok(Operation::ModelSupersede(Box::new(ModelSupersede {
-        from: model(&request.from, "from")?,
-        to: model(&request.to, "to")?,
+    let operation = Operation::ModelSupersede(Box::new(ModelSupersede {
+        from: model(request.from.as_ref(), "from")?,
+        to: model(request.to.as_ref(), "to")?,
         reason: request.reason.clone(),
-    })))
+    }));
+
+    // That has a call of its own, which needs a stronger right.
+    if operation.reinstates_model() {
+        return Err(ApiError::field("to", "is the model itself"));
+    }
+    Ok(operation)
+}
+
+pub(super) fn model(model: Option<&wire::ModelVersion>, field: &str) -> Result<Model, ApiError> {
+    let model = model.ok_or_else(|| ApiError::field(field, "missing"))?;
+    Ok(Model {
+        name: model.name.clone(),
+        version: model.version.clone(),
+    })
 }
 
 pub(super) fn attest(request: &AttestRequest) -> Result<Operation, ApiError> {

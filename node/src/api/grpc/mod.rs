@@ -10,6 +10,7 @@ mod methods;
 mod access_trail;
 mod admin;
 mod admission;
+mod aliases;
 mod archive;
 mod as_of;
 mod audit;
@@ -37,6 +38,7 @@ mod proofs;
 mod quotas;
 mod records;
 mod reserved;
+mod results;
 mod roles;
 mod search;
 mod sign_in;
@@ -262,6 +264,9 @@ impl<E: Env> Api<E> {
             }
             if result.is_none() {
                 result = self.forwarded_audit(method, &call, message.clone()).await;
+            }
+            if result.is_none() {
+                result = Box::pin(self.forwarded_result(method, &call, message.clone())).await;
             }
             if result.is_none() {
                 result = Box::pin(self.forwarded_search(method, &call, message.clone())).await;

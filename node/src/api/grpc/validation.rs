@@ -11,7 +11,8 @@ use candor_ledger::rules::register::{is_keyed, is_under_a_usable_key, requires_k
 use candor_ledger::rules::roles::{self, RoleChange};
 use candor_ledger::rules::settings;
 use candor_ledger::rules::{
-    AddRecord, Key, Operation, RULES_V4, RULES_V5, Record, Request, Set, StateView as _, ViewError,
+    AddRecord, Key, Operation, RULES_V4, RULES_V5, RULES_V6, Record, Request, Set, StateView as _,
+    ViewError,
 };
 use candor_schemas::Verdict;
 use candor_schemas::personal::{CONTENT_DIGESTS, is_person_alias};
@@ -235,11 +236,17 @@ impl Validator<'_> {
         {
             return refuse("told.decision", RESERVED_FOR_EXPIRY);
         }
+        if tenant::has_own_key(&set.media_type) {
+            let problem = "is that of an output with its own key, which requires version 6 of the \
+                ledger's rules: run `candor cluster upgrade`";
+            require(self.rules >= RULES_V6, "media_type", problem)?;
+        }
         if !requires_keys(self.register) {
             return Ok(());
         }
 
-        let is_protected = is_under_a_usable_key(self.register, &set.media_type);
+        let key = tenant::output_key_id(&set.media_type);
+        let is_protected = key.is_some_and(|id| self.register.is_usable(id));
         require(is_protected, "media_type", NOT_KEYED)?;
         if let FingerprintFields::Exact(fields) | FingerprintFields::Semantic(fields) = &set.fields
         {

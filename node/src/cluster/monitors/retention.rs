@@ -9,13 +9,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use candor_ledger::entry::{Body, Entry};
-use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::ids::TreeSize;
 use candor_ledger::rules::{Key, StateView as _};
 use candor_ledger::time::Micros;
 
 use crate::cluster::bookmark::Bookmark;
 use crate::cluster::members::Cluster;
+use crate::cluster::outputs::{self, WrittenOutput};
 use crate::commit::applied::ApplyStatus;
 use crate::config::ValuesSection;
 use crate::data::store::Repairer;
@@ -30,10 +30,6 @@ const MARKED_MAX: usize = 250_000;
 const SWEEP_BATCH: usize = 256;
 /// Maximum time between two passes.
 const PASS_INTERVAL_MAX: Duration = Duration::from_hours(1);
-/// Bytes of entries to read before yielding to other tasks.
-const PAGE_BYTES: u64 = 1 << 20;
-/// Number of entries to read at once.
-const PAGE_LEN: u64 = 1_024;
 
 /// Returns the time before which expired outputs are deleted, or `None` if all are kept.
 pub fn cutoff(config: &ValuesSection, ledger_time: Micros) -> Option<Micros> {
@@ -57,12 +53,6 @@ struct RetentionPass {
     /// The first entry that the next pass must read, because its output has not expired or is held.
     unfinished: Option<TreeSize>,
     removed: u64,
-}
-
-/// An output that a write names.
-struct WrittenOutput {
-    name: (String, [u8; 32]),
-    expires: Micros,
 }
 
 impl<E: Env> Retention<E> {
@@ -128,7 +118,7 @@ impl<E: Env> Retention<E> {
     ) -> Result<(usize, TreeSize), ApiError> {
         let mut marked = 0;
         while from < size && marked < MARKED_MAX {
-            let (outputs, end) = self.outputs(from, size).await?;
+            let (outputs, end) = outputs::next(&self.cluster.ledger.reader, from, size).await?;
             for WrittenOutput { name, expires } in outputs {
                 let (tenant, hash) = &name;
                 if pass.retains(expires) || self.is_held(&name).await? {
@@ -149,7 +139,7 @@ impl<E: Env> Retention<E> {
         let size = self.after_next_command().await?.size;
         let mut from = pass.unfinished.unwrap_or(seen);
         while from < size {
-            let (outputs, end) = self.outputs(from, size).await?;
+            let (outputs, end) = outputs::next(&self.cluster.ledger.reader, from, size).await?;
             for WrittenOutput { name, expires } in outputs {
                 let (tenant, hash) = &name;
                 if pass.retains(expires) {
@@ -186,45 +176,6 @@ impl<E: Env> Retention<E> {
             }
             tokio::task::yield_now().await;
         }
-    }
-
-    /// Returns the outputs of the next page of entries, or of the archived file that contains
-    /// `from`, and where they end.
-    async fn outputs(
-        &self,
-        from: TreeSize,
-        size: TreeSize,
-    ) -> Result<(Vec<WrittenOutput>, TreeSize), ApiError> {
-        tokio::task::yield_now().await;
-        let reader = &self.cluster.ledger.reader;
-        let first = Seq(from.0);
-        if reader.archived_size().covers(first) {
-            let (outputs, end) = reader.archived_outputs(first)?;
-            let outputs = outputs.into_iter().map(|output| WrittenOutput {
-                name: (output.tenant, output.hash),
-                expires: output.expires,
-            });
-            return Ok((outputs.collect(), TreeSize(end.0)));
-        }
-
-        // A substring search saves parsing the entries that cannot be writes.
-        let write_op = memchr::memmem::Finder::new(br#""op":"cache.write""#);
-        let page = first..Seq(size.0.min(from.0 + PAGE_LEN));
-        let mut outputs = Vec::new();
-        let mut end = from;
-        for line in reader.fetch_entries(page, PAGE_BYTES).await? {
-            end.0 += 1;
-            if write_op.find(&line).is_some()
-                && let Ok(entry) = Entry::parse(&line)
-                && let Body::Write(write) = &entry.body
-            {
-                outputs.push(WrittenOutput {
-                    expires: entry.time.plus_millis(write.ttl_ms),
-                    name: (entry.tenant, write.output_hash),
-                });
-            }
-        }
-        Ok((outputs, end))
     }
 
     async fn after_next_command(&self) -> Result<ApplyStatus, ApiError> {

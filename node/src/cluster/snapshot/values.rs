@@ -8,9 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use candor_ledger::fingerprint::Fingerprint;
+use candor_ledger::ids::TreeSize;
 use candor_ledger::rules::{Key, Prefix, Standing, StateView, ViewError};
 
 use crate::cluster::members::Cluster;
+use crate::cluster::outputs::{self, WrittenOutput};
 use crate::cluster::peers::ValueKey;
 use crate::data::store::{Repairer, StoreError};
 use crate::env::{Disk, Env};
@@ -30,8 +32,11 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// After so many rounds the values are probably lost, and each round reads the whole state.
 const QUICK_ROUNDS: u32 = 150;
 const SLOW_RETRY_DELAY: Duration = Duration::from_mins(10);
+/// The rounds in which the outputs of ended results are requested. That no peer has one is no
+/// fault, because the operator may have had it removed.
+const ENDED_ROUNDS: u32 = 3;
 
-/// The background task that fetches the values of ACTIVE results, of records and of held cases.
+/// The background task that fetches the values of results and of records.
 pub struct ValueFetcher<E: Env> {
     /// Provides the members and the local ledger.
     pub cluster: Arc<Cluster<E>>,
@@ -51,15 +56,16 @@ impl<E: Env> ValueFetcher<E> {
 
         let mut fetched = 0_u64;
         let mut rounds = 0_u32;
+        let mut ended = None;
         loop {
             self.repairer.set_catching_up(true);
-            let round = self.round(&mut fetched).await;
+            let round = self.round(&mut fetched, &mut ended, rounds).await;
             self.repairer.set_catching_up(false);
             match round {
                 // The fetched values become durable only with a later marker, so keep the file for
                 // the next start to check again.
                 Ok(0) if fetched > 0 => {
-                    tracing::info!(fetched, "fetched the values of all ACTIVE results");
+                    tracing::info!(fetched, "fetched the values of all results and records");
                     return;
                 }
                 Ok(0) => {
@@ -108,9 +114,14 @@ impl<E: Env> ValueFetcher<E> {
         }
     }
 
-    /// Makes one pass over all ACTIVE results, record contents and held outputs. Returns the number
-    /// of values that are still missing.
-    async fn round(&self, fetched: &mut u64) -> Result<usize, StoreError> {
+    /// Makes one pass over all ACTIVE results, record contents and held outputs, and then over the
+    /// outputs of ended results. Returns the number of values that are still missing.
+    async fn round(
+        &self,
+        fetched: &mut u64,
+        ended: &mut Option<Vec<TreeSize>>,
+        rounds: u32,
+    ) -> Result<usize, StoreError> {
         let mut missing = 0;
         for prefix in [Prefix::deadlines(), Prefix::contents()] {
             let mut after = None;
@@ -124,10 +135,7 @@ impl<E: Env> ValueFetcher<E> {
                 };
 
                 after = Some(last);
-                tokio::task::yield_now().await;
-                while self.repairer.fetched_packs_to_move() > PACKS_AHEAD_MAX {
-                    tokio::time::sleep(RETRY_DELAY).await;
-                }
+                self.pause().await;
             }
         }
 
@@ -136,7 +144,63 @@ impl<E: Env> ValueFetcher<E> {
         for names in held.chunks(PAGE) {
             missing += self.fetch(names.to_vec(), fetched).await?;
         }
+
+        if rounds < ENDED_ROUNDS {
+            let pages = self.fetch_ended(ended.as_deref(), fetched).await?;
+            missing += pages.len();
+            *ended = Some(pages);
+        }
         Ok(missing)
+    }
+
+    /// Fetches the outputs that are no longer served, but can still be proved. It reads the pages
+    /// of the ledger that start at `pages`, or else all, and returns those that still lack one.
+    async fn fetch_ended(
+        &self,
+        pages: Option<&[TreeSize]>,
+        fetched: &mut u64,
+    ) -> Result<Vec<TreeSize>, StoreError> {
+        let ledger = &self.cluster.ledger;
+        let size = ledger.reader.size();
+        let mut incomplete = Vec::new();
+        let mut from = TreeSize(0);
+        loop {
+            if let Some(pages) = pages {
+                let next = pages.get(pages.partition_point(|page| *page < from));
+                from = next.copied().unwrap_or(size);
+            }
+            if from >= size {
+                return Ok(incomplete);
+            }
+
+            let (outputs, end) = outputs::next(&ledger.reader, from, size).await?;
+            let mut names = BTreeSet::new();
+            for WrittenOutput { name, .. } in outputs {
+                let (tenant, hash) = &name;
+                let is_erased = ledger.state.read().is_erased(tenant, hash);
+                if !ledger.reader.has_value(tenant, hash) && is_erased == Ok(false) {
+                    names.insert(name);
+                }
+            }
+
+            let mut missing = 0;
+            for names in Vec::from_iter(names).chunks(PAGE) {
+                missing += self.fetch(names.to_vec(), fetched).await?;
+                self.pause().await;
+            }
+            if missing > 0 {
+                incomplete.push(from);
+            }
+            from = end;
+        }
+    }
+
+    /// Lets other tasks run, and the archive keep up.
+    async fn pause(&self) {
+        tokio::task::yield_now().await;
+        while self.repairer.fetched_packs_to_move() > PACKS_AHEAD_MAX {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
     }
 
     /// A legal hold also keeps the outputs that were revoked, were replaced or have expired.
