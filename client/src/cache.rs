@@ -1,13 +1,12 @@
-//! Client methods for cached results: get, set, supersede, revoke and reinstate.
+//! Client methods for cached results: get, set and supersede. Its modules have the others.
 
 use std::time::Duration;
 
-use candor_ledger::entry::{Entry, Model, Op, Revocation, SemanticMatch, Subject};
+use candor_ledger::entry::{Entry, Op, SemanticMatch, Subject};
 use candor_ledger::fingerprint::{FieldError, Fingerprint, FingerprintFields, Pattern};
 use candor_ledger::ids::RequestId;
 use candor_macros::compiled_once;
 use candor_proto::cache_v1 as wire;
-use candor_records::privacy::encode_name;
 use tokio::time::Instant;
 
 use crate::client::Client;
@@ -15,25 +14,33 @@ use crate::error::{Error, VerificationError};
 use crate::proof::unproven::Unproven;
 use crate::request::fields::Fields;
 use crate::request::item::SetItem;
-use crate::request::options::{ChangeOptions, GetOptions, SetOptions, WaitFor, acknowledgement};
+use crate::request::options::{ChangeOptions, GetOptions, SetOptions, acknowledgement};
 use crate::response::output::{FromOutput, Lookup};
-use crate::response::recorded::{Attested, Recorded, Revoked};
-use crate::transport::call::CallKind;
+use crate::response::recorded::{Attested, Recorded};
 use crate::transport::change::ChangeResponse;
 use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
 use crate::transport::lookup_queue::PendingGet;
-use crate::transport::register::WriteRequirements;
 use crate::transport::write_cache::with_known_writes;
 use crate::verify::lookup::VerifiedLookup;
-use crate::verify::{change, lookup, tagged};
+use crate::verify::{change, lookup};
 
 mod batch;
+mod call_record;
 mod coalesce;
+pub(crate) mod compute;
 mod convert;
+pub(crate) mod export;
+pub(crate) mod flight;
+pub(crate) mod models;
+mod prepared;
+pub(crate) mod recipients;
+mod related;
+pub(crate) mod revocation;
+mod store;
 
 use coalesce::InFlightCall;
-use convert::{semantic_to_wire, set_item};
+use convert::semantic_to_wire;
 
 impl Client {
     /// Looks up a cached result and returns its value only if every check passes. Returns `None` on
@@ -189,56 +196,8 @@ impl Client {
         ttl: Duration,
         options: SetOptions,
     ) -> Result<Attested, Error> {
-        let item = SetItem {
-            options: options.clone(),
-            ..SetItem::new(fields, output, ttl)?
-        };
-        let inner = &*self.inner;
-        inner.ensure_writer()?;
-        let item = inner.conceal_item(item)?;
-
-        let deadline = inner.deadline(options.timeout);
-        let needs = [WriteRequirements::for_result(&item)];
-        let state = self.admit_all(&needs, deadline).await?;
-        let outcome = self.send_set(&item, &options, deadline).await;
-
-        // If the tenant's keys changed meanwhile, report that as the cause of a rejection.
-        if let Some(state) = self.changed_since(&state, outcome.as_ref().err()).await {
-            inner.check_writing(&state, &needs[0])?;
-        }
-        outcome
-    }
-
-    #[compiled_once]
-    async fn send_set(
-        &self,
-        item: &SetItem,
-        options: &SetOptions,
-        deadline: Instant,
-    ) -> Result<Attested, Error> {
-        let inner = &*self.inner;
-        let subject = &Subject::Fingerprint(item.fields.fingerprint());
-        let send = |channel: NodeChannel, id: RequestId| {
-            let message = wire::SetRequest {
-                item: Some(set_item(item, id)),
-                wait_for: acknowledgement(options.wait_for),
-                known_size: channel.known_size(),
-            };
-            async move { channel.cache().set(channel.request(message)).await }
-        };
-
-        let verify = |channel: NodeChannel, request_id: RequestId, response: wire::SetResponse| async move {
-            let checkpoint = inner
-                .verify_checkpoint(&channel, response.checkpoint.as_ref())
-                .await?;
-            let result = response.result.ok_or(Unproven::Missing("a result"))?;
-            inner.observe_time(result.recorded.as_ref());
-            let context = inner.request_context(subject, request_id);
-            change::verify_set(&context, item, &result, checkpoint.as_ref())
-        };
-
-        let set = inner.call(CallKind::Change, deadline, send, verify).await?;
-        with_seal(inner, set.value, options.wait_for, deadline).await
+        let item = SetItem::new(fields, output, ttl)?;
+        self.store(item.with_options(options)).await
     }
 
     /// Supersedes a cached result with the result under another fingerprint.
@@ -275,125 +234,6 @@ impl Client {
         Ok(recorded)
     }
 
-    /// Revokes the latest result, identified by its output hash. That output is refused for the
-    /// fingerprint until it is reinstated. [`crate::AuditTrail::newest_write`] provides the hash.
-    ///
-    /// # Errors
-    /// [`Error::Refused`] if the result's state forbids it. See [`Error`] for the rest.
-    #[compiled_once]
-    pub async fn revoke(
-        &self,
-        fingerprint: Fingerprint,
-        output_hash: [u8; 32],
-        reason: &str,
-        options: ChangeOptions,
-    ) -> Result<Revoked, Error> {
-        let send = |channel: NodeChannel, id: RequestId| {
-            let message = wire::RevokeRequest {
-                request_id: id.to_string(),
-                fingerprint: fingerprint.to_string(),
-                output_hash: tagged(&output_hash),
-                reason: reason.to_owned(),
-                wait_for: acknowledgement(options.wait_for),
-                known_size: channel.known_size(),
-            };
-            async move { channel.cache().revoke(channel.request(message)).await }
-        };
-
-        let op = Op::CacheRevoke;
-        let check = |entry: &Entry| change::check_revocation(entry, op, &output_hash, reason);
-        let subject = Subject::Fingerprint(fingerprint);
-        let (recorded, revocation) = self
-            .inner
-            .change(op, &subject, options, send, check)
-            .await?;
-        Ok(to_revoked(recorded, &revocation))
-    }
-
-    /// Reverses a revocation.
-    ///
-    /// # Errors
-    /// [`Error::Refused`] if the result's state forbids it. See [`Error`] for the rest.
-    #[compiled_once]
-    pub async fn reinstate(
-        &self,
-        fingerprint: Fingerprint,
-        output_hash: [u8; 32],
-        reason: &str,
-        options: ChangeOptions,
-    ) -> Result<Revoked, Error> {
-        let send = |channel: NodeChannel, id: RequestId| {
-            let message = wire::ReinstateRequest {
-                request_id: id.to_string(),
-                fingerprint: fingerprint.to_string(),
-                output_hash: tagged(&output_hash),
-                reason: reason.to_owned(),
-                wait_for: acknowledgement(options.wait_for),
-                known_size: channel.known_size(),
-            };
-            async move { channel.cache().reinstate(channel.request(message)).await }
-        };
-
-        let op = Op::CacheReinstate;
-        let check = |entry: &Entry| change::check_revocation(entry, op, &output_hash, reason);
-        let subject = Subject::Fingerprint(fingerprint);
-        let (recorded, revocation) = self
-            .inner
-            .change(op, &subject, options, send, check)
-            .await?;
-        Ok(to_revoked(recorded, &revocation))
-    }
-
-    /// Supersedes all results of a model version. This takes effect for every lookup at once.
-    ///
-    /// # Errors
-    /// [`Error::Refused`] if the model's state forbids it. See [`Error`] for the rest.
-    #[compiled_once]
-    pub async fn supersede_model(
-        &self,
-        from: &Model,
-        to: &Model,
-        reason: &str,
-        options: ChangeOptions,
-    ) -> Result<Recorded, Error> {
-        let encode = |model: &Model| Model {
-            name: encode_name(&model.name),
-            version: encode_name(&model.version),
-        };
-        let from = &encode(from);
-        let to = &encode(to);
-
-        let to_wire = |model: &Model| wire::ModelVersion {
-            name: model.name.clone(),
-            version: model.version.clone(),
-        };
-        let send = |channel: NodeChannel, id: RequestId| {
-            let message = wire::SupersedeModelRequest {
-                request_id: id.to_string(),
-                from: Some(to_wire(from)),
-                to: Some(to_wire(to)),
-                reason: reason.to_owned(),
-                wait_for: acknowledgement(options.wait_for),
-                known_size: channel.known_size(),
-            };
-            async move {
-                channel
-                    .cache()
-                    .supersede_model(channel.request(message))
-                    .await
-            }
-        };
-
-        let check = |entry: &Entry| change::check_model_supersession(entry, from, to, reason);
-        let op = Op::ModelSupersede;
-        let subject = Subject::Model(from.clone());
-        let (recorded, ()) = self
-            .inner
-            .change(op, &subject, options, send, check)
-            .await?;
-        Ok(recorded)
-    }
-
     /// Computes the fingerprint that this client uses for a computation. The result depends on the
     /// tenant key, if there is one.
     ///
@@ -401,6 +241,25 @@ impl Client {
     /// [`FieldError`] names the first field that cannot be normalized.
     pub fn fingerprint(&self, fields: &impl Fields) -> Result<Fingerprint, FieldError> {
         Ok(self.conceal_fields(fields)?.fingerprint())
+    }
+
+    /// Computes the fingerprint under each key of the ring, starting with the current one.
+    ///
+    /// # Errors
+    /// See [`Client::fingerprint`].
+    #[doc(hidden)]
+    pub fn fingerprints(&self, fields: &impl Fields) -> Result<Vec<Fingerprint>, FieldError> {
+        let fields = fields.to_fingerprint_fields()?;
+        let Some(ring) = self.key_ring() else {
+            return Ok(vec![fields.fingerprint()]);
+        };
+
+        let mut fingerprints = Vec::new();
+        for key in ring.keys().iter().rev() {
+            fingerprints.push(key.conceal(fields.clone())?.fingerprint());
+        }
+        fingerprints.dedup();
+        Ok(fingerprints)
     }
 
     fn conceal_fields(&self, fields: &impl Fields) -> Result<FingerprintFields, FieldError> {
@@ -451,29 +310,6 @@ fn finish_lookup(
             inner.open(provenance.write_seq, &provenance.media_type, value)?;
     }
     Ok(outcome)
-}
-
-/// Adds the entry's proof, if the caller asked for it and the seal arrives before the deadline.
-async fn with_seal(
-    inner: &Inner,
-    attested: Attested,
-    wait_for: Option<WaitFor>,
-    deadline: Instant,
-) -> Result<Attested, Error> {
-    let recorded = attested.recorded.clone();
-    let recorded = inner.wait_for_seal(recorded, wait_for, deadline).await?;
-    Ok(Attested {
-        recorded,
-        ..attested
-    })
-}
-
-fn to_revoked(recorded: Recorded, revocation: &Revocation) -> Revoked {
-    Revoked {
-        version: revocation.version,
-        output_hash: revocation.output_hash,
-        recorded,
-    }
 }
 
 /// Converts to milliseconds, at least 1, because 0 selects the server's default.

@@ -20,6 +20,7 @@ use crate::transport::checkpoint_store::CheckpointStore;
 use crate::transport::endpoint::Endpoints;
 use crate::transport::inner::Inner;
 use crate::transport::lookup_queue::LookupQueue;
+use crate::transport::outage::Outage;
 use crate::transport::penalty::{EndpointPenalty, Penalties};
 use crate::transport::register::RegisterCache;
 use crate::transport::request_id::RequestIdGenerator;
@@ -56,6 +57,7 @@ pub struct ClientBuilder {
     endpoints: Vec<String>,
     tenant: Option<String>,
     tenant_key: Option<Arc<TenantKey>>,
+    output_keys: Option<bool>,
     privacy: PrivacyPolicy,
     origin: Option<String>,
     token: Option<String>,
@@ -140,9 +142,24 @@ impl Client {
         }
     }
 
+    /// Returns a handle with the default privacy policy.
+    pub(crate) fn from_inner(inner: Arc<Inner>) -> Self {
+        Self {
+            inner,
+            privacy: Arc::default(),
+            lost_keys: Arc::default(),
+        }
+    }
+
     /// The tenant that this client acts for.
     pub fn tenant(&self) -> &str {
         &self.inner.tenant
+    }
+
+    /// Returns whether the records of cached calls keep their persons' IDs.
+    #[doc(hidden)]
+    pub fn keeps_person_ids(&self) -> bool {
+        self.privacy.keeps_person_ids()
     }
 
     /// The log's origin (its unique name).
@@ -209,6 +226,15 @@ impl ClientBuilder {
     #[must_use]
     pub fn key_ring(self, ring: &KeyRing) -> Self {
         self.tenant_key(ring.to_key())
+    }
+
+    /// Sets whether each cached output gets a key of its own, so that it can be proved and erased
+    /// alone. Defaults to `output_keys` of the `client.toml` that the tenant key comes from, or else
+    /// to `false`.
+    #[must_use]
+    pub fn output_keys(mut self, are_used: bool) -> Self {
+        self.output_keys = Some(are_used);
+        self
     }
 
     /// Sets which custom fields of records are permanent. [`crate::read_privacy_policy`] reads it from
@@ -346,6 +372,11 @@ impl ClientBuilder {
             .or(checkpoint_dir)
             .unwrap_or(Path::new(""));
 
+        let key = self.tenant_key.as_deref();
+        let has_output_keys = self
+            .output_keys
+            .unwrap_or(key.is_some_and(|key| key.has_output_keys));
+
         let trust = TrustStore::open(policy, origin.clone(), self.checkpoint_file.as_deref());
         let inner = Inner {
             endpoints: Endpoints::new(&self.endpoints, self.token.as_deref(), env.clone())?,
@@ -360,7 +391,9 @@ impl ClientBuilder {
             tenant,
             key_ring: self.tenant_key.clone().map(KeyRing::from),
             tenant_key: self.tenant_key,
+            has_output_keys,
             register: RegisterCache::default(),
+            outage: Outage::default(),
             max_age: self.max_age.unwrap_or(MAX_AGE),
             timeout: self.timeout.unwrap_or(TIMEOUT),
             attempt_timeout: self.attempt_timeout.unwrap_or(ATTEMPT_TIMEOUT),

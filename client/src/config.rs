@@ -157,6 +157,14 @@ struct ConfigFile {
     tenant_key_wrap_command: Option<Vec<String>>,
     /// The time in milliseconds after which those programs are killed. Default: 30000.
     tenant_key_command_timeout_ms: Option<u64>,
+    /// Whether each cached output gets a key of its own, so that it can be proved and erased alone.
+    /// It takes effect with a tenant key, from version 6 of the rules on. Programs of 0.4.0 and earlier
+    /// cannot read such outputs. Default: false, and true in generated configurations.
+    output_keys: Option<bool>,
+    /// Whether the record of a call that may use the cache keeps its person's ID, as erasable content.
+    /// `candor cache recipients` then names people. Default: false, and true in generated
+    /// configurations.
+    keep_person_ids: Option<bool>,
     /// The custom record fields that are stored permanently, such as `["region", "product"]`. With this
     /// list, even an empty one, every other field outside the schema is erasable. Without it, a short
     /// custom field that a caller names explicitly is permanent, unless it looks personal.
@@ -212,13 +220,17 @@ impl Config {
             (None, Some(name)) => Some(read_text(&resolve_path(&name))?.trim().to_owned()),
         };
 
+        let mut tenant_key = None;
+        if let Some(name) = file.tenant_key_file {
+            let mut key = read_key_ring(&resolve_path(&name), unwrap.as_ref())?.to_key();
+            key.has_output_keys = file.output_keys == Some(true);
+            tenant_key = Some(Arc::new(key));
+        }
+
         Ok(Self {
             endpoints: file.endpoints,
             tenant: file.tenant,
-            tenant_key: match file.tenant_key_file {
-                Some(name) => Some(read_key_ring(&resolve_path(&name), unwrap.as_ref())?.to_key()),
-                None => None,
-            },
+            tenant_key,
             origin: file.origin,
             token,
             policy: read_text(&resolve_path(&file.policy_file))?,
@@ -289,8 +301,8 @@ pub fn check_config(text: &str) -> Result<(), ConfigError> {
     })
 }
 
-/// Reads the privacy policy of a `client.toml`, which its `permanent_fields` and `erasable_fields`
-/// define.
+/// Reads the privacy policy of a `client.toml`, which its `permanent_fields`, `erasable_fields` and
+/// `keep_person_ids` define.
 ///
 /// # Errors
 /// See [`Config::read`].
@@ -311,7 +323,10 @@ pub fn read_privacy_policy(path: &Path) -> Result<PrivacyPolicy, ConfigError> {
         Some(fields) => PrivacyPolicy::strict(fields),
         None => PrivacyPolicy::default(),
     };
-    Ok(policy.with_erasable(&erasable))
+    let keeps_person_ids = file.keep_person_ids == Some(true);
+    Ok(policy
+        .with_erasable(&erasable)
+        .with_person_ids(keeps_person_ids))
 }
 
 impl ConfigFile {

@@ -109,10 +109,11 @@ pub enum Error {
         /// The error of the last attempt.
         last: String,
     },
-    /// The result's state forbids the operation. The refusal is recorded as an entry.
+    /// The result's state forbids the operation. The refusal is recorded as an entry, unless the
+    /// output is barred under an earlier tenant key or in its other form.
     #[error("entry {seq}: refused with reason `{reason}`")]
     Refused {
-        /// The `cache.refused` entry.
+        /// The `cache.refused` entry, or else an entry about the barred result.
         seq: Seq,
         /// The stable reason code, as in the entry.
         reason: String,

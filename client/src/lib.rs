@@ -2,23 +2,19 @@
 //! the cluster.
 //!
 //! ```no_run
-//! # async fn example() -> Result<(), candor_client::Error> {
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! use std::time::Duration;
 //! use candor_client::{Client, FieldsWithParameters, HARDWARE_UNDISCLOSED};
 //!
+//! # async fn ask_the_model(_: &str) -> std::io::Result<String> { Ok("Paris".to_owned()) }
 //! let client = Client::from_config("client.toml".as_ref())?;
 //! // The request body. Every field counts: a different `max_tokens` is a different cache entry.
 //! let request = r#"{"model": "gpt-4o-mini", "max_tokens": 20, "temperature": 0,
 //!     "messages": [{"role": "user", "content": "Capital of France?"}]}"#;
 //! let fields = FieldsWithParameters::of_request(request, "2024-07-18", HARDWARE_UNDISCLOSED)?;
-//! let output: String = match client.get_verified(&fields).await? {
-//!     Some(verified) => verified,
-//!     None => {
-//!         let output = "Paris".to_owned(); // the model's response
-//!         client.set_attested(&fields, &output, Duration::from_secs(3600)).await?;
-//!         output
-//!     }
-//! };
+//! let output: String = client
+//!     .get_or_compute(&fields, Duration::from_secs(3600), || ask_the_model(request))
+//!     .await?;
 //! # Ok(())
 //! # }
 //! ```
@@ -104,6 +100,17 @@ pub use aliases::*;
 pub use anchor::{AnchorOptions, Anchors, StoredHead, StoredTimestamp};
 pub use audit::AttestSigner;
 #[doc(hidden)]
+pub use cache::compute::{Begun, Computation};
+#[doc(hidden)]
+pub use cache::export::unproved_outputs;
+#[doc(hidden)]
+pub use cache::flight::{Flight, Flights};
+pub use cache::models::Retirement;
+#[doc(hidden)]
+pub use cache::models::{GATEWAY_REASON, generation};
+pub use cache::recipients::{Delivery, DeliveryKind, PersonIds};
+pub use cache::revocation::Revocations;
+#[doc(hidden)]
 pub use candor_ledger::contents::piece::PACKED_SIZE_MAX;
 pub use client::{ATTEMPT_TIMEOUT, Client, ClientBuilder, MAX_AGE, TIMEOUT};
 #[doc(hidden)]
@@ -158,6 +165,7 @@ pub use record::search::{NextPage, SEARCHED_KINDS, SearchPage};
 #[doc(hidden)]
 pub use record::stored_form::StoredForm;
 pub use record::waiting::{ErasureGuard, WaitingRecord};
+pub use request::compute::{ComputeOptions, Recording};
 pub use request::fields::{
     Fields, FieldsWithParameters, FingerprintFields, ResultOnlyFields, SemanticFields,
 };
@@ -171,6 +179,9 @@ pub use request::parameters::{ParameterValue, Parameters};
 pub use request::parsed::{GivenRecord, ParsedRecord};
 pub use request::privacy::{OpenError, TenantKey, TenantKeyError};
 pub use request::record::{NewContent, NewRecord, Search};
+#[doc(hidden)]
+pub use request::{confirm, forms};
+pub use response::answer::{Answer, AnswerSource, Cacheable, ComputeError};
 pub use response::output::{CacheMiss, FromOutput, Lookup, Provenance, Verified};
 #[cfg(feature = "page")]
 pub use response::page::PageError;

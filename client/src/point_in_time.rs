@@ -14,6 +14,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::Unproven;
+use crate::record::content::Purpose;
 use crate::request::options::{Moment, acknowledgement};
 use crate::response::point_in_time::{PastLookup, PastOutcome, PastTrail};
 use crate::response::trail::{AuditTrail, TrailEntry};
@@ -32,7 +33,7 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Rejected`] with `INVALID_FIELD` if the moment is not in the past or precedes the
-    /// first entry, or if the fingerprint has pattern `result-only`, which is never served.
+    /// first entry, or if it is about a `result-only` result before version 6 of the rules.
     /// [`Error::Rejected`] with `ENTRY_NOT_FOUND` for another tenant's entry, whose time only a
     /// cluster-wide auditor may read. See [`Error`] for the rest.
     #[compiled_once]
@@ -42,7 +43,9 @@ impl Client {
         moment: Moment,
     ) -> Result<PastLookup, Error> {
         let deadline = self.inner.deadline(None);
-        let response = self.request_as_of(fingerprint, moment, deadline).await?;
+        let response = self
+            .request_as_of(fingerprint, moment, Purpose::View, deadline)
+            .await?;
         let read = self
             .inner
             .wait_for_seal(response.own, None, deadline)
@@ -81,7 +84,7 @@ impl Client {
     pub(crate) async fn record_past_lookup(&self, fingerprint: Fingerprint) -> Result<(), Error> {
         let deadline = self.inner.deadline(None);
         let response = self
-            .request_as_of(fingerprint, Moment::After(Seq(0)), deadline)
+            .request_as_of(fingerprint, Moment::After(Seq(0)), Purpose::View, deadline)
             .await?;
         self.inner
             .wait_for_seal(response.own, None, deadline)
@@ -90,10 +93,11 @@ impl Client {
     }
 
     /// Sends the request and verifies as much of the response as is possible without the lifecycle.
-    async fn request_as_of(
+    pub(crate) async fn request_as_of(
         &self,
         fingerprint: Fingerprint,
         moment: Moment,
+        purpose: Purpose,
         deadline: Instant,
     ) -> Result<AsOfResponse, Error> {
         let inner = &*self.inner;
@@ -106,7 +110,7 @@ impl Client {
 
         let send = |channel: NodeChannel, id: RequestId| {
             let request = channel.request(wire::GetAsOfRequest {
-                request_id: id.to_string(),
+                request_id: purpose.request_id(id).to_string(),
                 fingerprint: fingerprint.to_string(),
                 as_of: Some(as_of),
                 wait_for: acknowledgement(None),
@@ -122,7 +126,7 @@ impl Client {
                 .await?;
             let checkpoint = checkpoint.ok_or(Unproven::Missing("a checkpoint"))?;
             verify_response(
-                &inner.request_context(subject, id),
+                &inner.request_context(subject, purpose.request_id(id)),
                 moment,
                 response,
                 &checkpoint,
@@ -192,7 +196,7 @@ impl Client {
             time,
             past,
             next,
-            gave_way: supersession,
+            gave_way: supersession.filter(|event| !event.entry.reinstates_model()),
             model,
         })
     }
@@ -236,7 +240,7 @@ impl Client {
         }
     }
 
-    /// Finds the entry that had superseded a model by that moment, if any.
+    /// Finds the latest entry that had superseded or reinstated a model by that moment, if any.
     async fn find_supersession(
         &self,
         model: &Model,
@@ -253,7 +257,7 @@ impl Client {
 
         let is_supersession =
             |event: &TrailEntry| matches!(event.entry.body, Body::ModelSupersede(_));
-        let mut events = trail.entries.into_iter();
+        let mut events = trail.entries.into_iter().rev();
         Ok(events.find(|event| is_supersession(event) && is_past(event)))
     }
 }

@@ -40,7 +40,7 @@ pub(crate) mod batch_read;
 mod by_id;
 mod case_id;
 mod conceal;
-mod content;
+pub(crate) mod content;
 pub(crate) mod deduplicate;
 pub(crate) mod erase;
 mod erasure_request;

@@ -1,8 +1,11 @@
 //! Request types: the fields that identify a computation, their normalization, and their optional
 //! encryption.
 
+pub(crate) mod compute;
+pub mod confirm;
 pub(crate) mod fields;
 pub(crate) mod finish_reason;
+pub mod forms;
 pub(crate) mod inference;
 pub(crate) mod item;
 pub(crate) mod json;

@@ -1,5 +1,6 @@
 //! Response types: verified values with their proofs, and reports built from them.
 
+pub(crate) mod answer;
 mod judgement;
 pub(crate) mod output;
 #[cfg(feature = "page")]

@@ -13,6 +13,7 @@ pub(crate) mod inner;
 pub(crate) mod leader;
 pub(crate) mod lookup_queue;
 pub(crate) mod membership;
+pub(crate) mod outage;
 pub(crate) mod penalty;
 pub(crate) mod reachability;
 pub(crate) mod register;

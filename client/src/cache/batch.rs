@@ -1,43 +1,29 @@
-//! Batched gets and sets. A batch shares one response and one checkpoint; each item has its own
-//! request id and outcome.
-
-use std::time::Duration;
+//! Batched gets. A batch shares one response and one checkpoint; each item has its own request id
+//! and outcome.
 
 use candor_ledger::digest::sha3_256_each;
 use candor_ledger::entry::{SemanticMatch, Subject};
-use candor_ledger::fingerprint::{FieldError, Fingerprint};
+use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::RequestId;
 use candor_macros::compiled_once;
 use candor_proto::cache_v1 as wire;
 
-use super::{finish_lookup, millis, semantic_to_wire, set_item};
+use super::{finish_lookup, millis, semantic_to_wire};
 use crate::client::Client;
 use crate::error::{Error, VerificationError};
 use crate::request::fields::Fields;
-use crate::request::item::SetItem;
-use crate::request::options::{GetOptions, WaitFor, acknowledgement};
+use crate::request::options::{GetOptions, acknowledgement};
 use crate::response::output::Lookup;
-use crate::response::recorded::Attested;
 use crate::transport::batch::{ItemOutcome, Round, check_result_count, to_item_outcome};
 use crate::transport::call::CallKind;
 use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
 use crate::transport::lookup_queue::PendingGet;
-use crate::transport::register::WriteRequirements;
 use crate::transport::write_cache::with_known_writes;
-use crate::verify::{change, lookup};
+use crate::verify::lookup;
 
 /// Maximum items per call. Larger batches are split.
 pub(super) const ITEMS_MAX: usize = 256;
-
-/// Output bytes at which a batch is split. A single value of 8 MiB still fits.
-const BYTES_MAX: usize = 8 * 1024 * 1024;
-
-/// One item of a set batch.
-struct PendingSet {
-    item: SetItem,
-    subject: Subject,
-}
 
 impl Client {
     /// Looks up several results. Returns the outcomes in the order of `fields`.
@@ -69,60 +55,6 @@ impl Client {
         for items in items.chunks(ITEMS_MAX) {
             outcomes.extend(self.get_chunk(items, options).await);
         }
-        Ok(outcomes)
-    }
-
-    /// Caches several outputs. Returns the outcomes in the order of `items`. An entry that is not
-    /// sealed within `timeout` is returned without its proof.
-    ///
-    /// # Errors
-    /// Fails before sending anything if a field is invalid, or the client has an auditor's key. All
-    /// other errors are reported per item.
-    #[compiled_once]
-    pub async fn set_batch(
-        &self,
-        items: Vec<SetItem>,
-        wait_for: Option<WaitFor>,
-        timeout: Option<Duration>,
-    ) -> Result<Vec<Result<Attested, Error>>, Error> {
-        self.inner.ensure_writer()?;
-        let prepare = |item: SetItem| {
-            let item = self.inner.conceal_item(item)?;
-            let subject = Subject::Fingerprint(item.fields.fingerprint());
-            Ok(PendingSet { item, subject })
-        };
-        let items: Vec<PendingSet> = items
-            .into_iter()
-            .map(prepare)
-            .collect::<Result<_, FieldError>>()?;
-
-        let needs: Vec<_> = items
-            .iter()
-            .map(|pending| WriteRequirements::for_result(&pending.item))
-            .collect();
-        let state = match self.admit_all(&needs, self.inner.deadline(timeout)).await {
-            Ok(state) => state,
-            Err(error) => return Ok(vec![Err(error); items.len()]),
-        };
-
-        let mut outcomes = Vec::new();
-        let mut chunk = Vec::new();
-        let mut bytes = 0;
-        for item in items {
-            let len = item.item.output.len();
-            if !chunk.is_empty() && (chunk.len() == ITEMS_MAX || bytes + len > BYTES_MAX) {
-                let full = std::mem::take(&mut chunk);
-                outcomes.extend(self.set_chunk(&full, wait_for, timeout).await);
-                bytes = 0;
-            }
-            bytes += len;
-            chunk.push(item);
-        }
-        outcomes.extend(self.set_chunk(&chunk, wait_for, timeout).await);
-
-        // The next batch then fails with the cause, before it is sent.
-        let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
-        self.changed_since(&state, errors).await;
         Ok(outcomes)
     }
 
@@ -190,63 +122,6 @@ impl Client {
         inner
             .batch(CallKind::Read, deadline, items.len(), send, verify)
             .await
-    }
-
-    async fn set_chunk(
-        &self,
-        items: &[PendingSet],
-        wait_for: Option<WaitFor>,
-        timeout: Option<Duration>,
-    ) -> Vec<Result<Attested, Error>> {
-        let inner = &*self.inner;
-        let send = |channel: NodeChannel, round: Round| {
-            let to_wire =
-                |(index, id): &(usize, RequestId)| Some(set_item(&items.get(*index)?.item, *id));
-            let message = wire::BatchSetRequest {
-                items: round.iter().filter_map(to_wire).collect(),
-                wait_for: acknowledgement(wait_for),
-                known_size: channel.known_size(),
-            };
-            async move { channel.cache().batch_set(channel.request(message)).await }
-        };
-
-        let verify = |channel: NodeChannel, round: Round, response: wire::BatchSetResponse| async move {
-            let checkpoint = inner
-                .verify_checkpoint(&channel, response.checkpoint.as_ref())
-                .await?;
-            check_result_count(&round, response.results.len())?;
-
-            let mut outcomes = Vec::new();
-            for ((index, request_id), result) in round.into_iter().zip(response.results) {
-                let Some(pending) = items.get(index) else {
-                    continue;
-                };
-                if let Some(wire::set_result::Outcome::Error(error)) = result.outcome {
-                    outcomes.push(ItemOutcome::NotAdmitted(error));
-                    continue;
-                }
-
-                inner.observe_time(result.recorded.as_ref());
-                let context = inner.request_context(&pending.subject, request_id);
-                let set = change::verify_set(&context, &pending.item, &result, checkpoint.as_ref());
-                outcomes.push(to_item_outcome(set)?);
-            }
-            Ok(outcomes)
-        };
-
-        let deadline = inner.deadline(timeout);
-        let outcomes = inner
-            .batch(CallKind::Change, deadline, items.len(), send, verify)
-            .await;
-
-        let mut settled = Vec::new();
-        for outcome in outcomes {
-            settled.push(match outcome {
-                Ok(attested) => super::with_seal(inner, attested, wait_for, deadline).await,
-                Err(error) => Err(error),
-            });
-        }
-        settled
     }
 }
 

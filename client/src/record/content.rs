@@ -22,14 +22,14 @@ use crate::verify::{tagged, unexpected_operation};
 
 /// What the entry of a read says about it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(crate) enum Purpose {
     View,
     /// It starts an export of the subject's contents.
     Export,
 }
 
 impl Purpose {
-    fn request_id(self, id: RequestId) -> RequestId {
+    pub(crate) fn request_id(self, id: RequestId) -> RequestId {
         match self {
             Self::View => id,
             Self::Export => export_request_id(id),

@@ -38,6 +38,7 @@ mod nested;
 mod notes;
 pub(crate) mod outcome;
 mod roles;
+mod shared;
 pub(super) mod survey;
 pub(crate) mod values;
 
@@ -221,8 +222,14 @@ impl Client {
         let mut eraser = Eraser::new(self, "", "", WaitFor::Committed);
         eraser.dry_run = Some(Vec::new());
         Box::pin(self.erase_target(&mut eraser, target, conversation, review)).await?;
+
+        let others = eraser.shared.find(self).await?;
+        let other_results = others.len();
+        let mut erasable = eraser.dry_run.unwrap_or_default();
+        erasable.extend(others);
         Ok(ErasurePreview {
-            erasable: eraser.dry_run.unwrap_or_default(),
+            erasable,
+            other_results,
             remaining: eraser.result.remaining,
             not_covered: eraser.result.not_covered,
             candidates: eraser.result.candidates,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::contents::packing::{Dependencies, KEY_ROLE};
 use candor_ledger::contents::{Contents, DisclosedRecord};
-use candor_ledger::entry::Entry;
+use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::evidence::{EVIDENCE_LEN_MAX, EvidenceFile};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
@@ -39,7 +39,8 @@ pub struct ExportedContents {
 impl Client {
     /// Returns evidence that also proves the contents of a subject's records, such as prompts and
     /// responses. Whoever has the file can read them, and no erasure reaches it. The ledger records
-    /// the export. Without `anchors`, the file has no heads or time stamps.
+    /// the export. Without `anchors`, the file has no heads or time stamps. For a fingerprint, it is
+    /// [`Client::evidence_with_outputs`].
     ///
     /// # Errors
     /// Fails if a content that is not erased cannot be read. See [`Client::read_content`] and
@@ -50,7 +51,12 @@ impl Client {
         subject: &str,
         anchors: Option<&AnchorOptions>,
     ) -> Result<EvidenceFile, Error> {
-        let mut trail = self.case_trail(&self.subject(subject).await?).await?;
+        let subject = self.subject(subject).await?;
+        if let Subject::Fingerprint(fingerprint) = subject {
+            return self.evidence_with_outputs(fingerprint, None, anchors).await;
+        }
+
+        let mut trail = self.case_trail(&subject).await?;
         let mut exported = ExportedContents::default();
         if let Some(first) = self.record_export(&wanted(&trail, |_| true)?).await? {
             // The file ends with that entry, so that nobody can cut off its last turn unnoticed.

@@ -334,7 +334,7 @@ impl Client {
         self.find_rest(NextPage::new(searches)).await
     }
 
-    pub(super) async fn find_rest(&self, first: NextPage) -> Result<Vec<Recorded>, Error> {
+    pub(crate) async fn find_rest(&self, first: NextPage) -> Result<Vec<Recorded>, Error> {
         let mut next = Some(first);
         let mut entries = Vec::new();
         while let Some(request) = next {

@@ -5,11 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::SemanticMatch;
-use candor_ledger::fingerprint::{FieldError, FingerprintFields};
+use candor_ledger::fingerprint::{FieldError, FingerprintFields, Pattern};
 use candor_records::names;
 use candor_records::privacy::encode_name;
 
 use crate::request::fields::Fields;
+use crate::request::forms;
 use crate::request::options::SetOptions;
 use crate::request::privacy::TenantKey;
 
@@ -22,6 +23,27 @@ pub struct SetItem {
     pub(crate) output_hash: [u8; 32],
     pub(crate) ttl_ms: u64,
     pub(crate) options: SetOptions,
+    /// Whether it replaces another output that is ACTIVE.
+    pub(crate) is_refresh: bool,
+    /// The requests whose revocation keeps it out of the cache, whatever their output was.
+    pub(crate) guards: Vec<FingerprintFields>,
+}
+
+/// The key under which an output is encrypted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OutputForm {
+    /// The tenant key. Equal outputs of different requests are one stored value.
+    Shared,
+    OwnKey,
+}
+
+impl OutputForm {
+    pub(crate) fn other(self) -> Self {
+        match self {
+            Self::Shared => Self::OwnKey,
+            Self::OwnKey => Self::Shared,
+        }
+    }
 }
 
 impl SetItem {
@@ -46,6 +68,8 @@ impl SetItem {
                 problem: format!("of {ttl:?} is too short: the minimum is 1 ms"),
             })?,
             options: SetOptions::default(),
+            is_refresh: false,
+            guards: Vec::new(),
         })
     }
 
@@ -53,6 +77,35 @@ impl SetItem {
     #[must_use]
     pub fn with_options(self, options: SetOptions) -> Self {
         Self { options, ..self }
+    }
+
+    pub(crate) fn with_output(self, output: Bytes) -> Self {
+        Self {
+            output_hash: sha3_256(&output),
+            output,
+            ..self
+        }
+    }
+
+    /// Sets whether the output replaces another one that is cached.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_refresh(self, is_refresh: bool) -> Self {
+        Self { is_refresh, ..self }
+    }
+
+    /// Keeps the output out of the cache while the result of `fields` is revoked, in any of its
+    /// forms. The ledger refuses only the same bytes again, but a provider repeats its text under a
+    /// new ID.
+    ///
+    /// # Errors
+    /// [`FieldError`] names the invalid field.
+    #[doc(hidden)]
+    pub fn unless_revoked(mut self, fields: &impl Fields) -> Result<Self, FieldError> {
+        let fields = fields.to_fingerprint_fields()?;
+        self.guards.extend(forms::others(&fields));
+        self.guards.push(fields);
+        Ok(self)
     }
 
     /// Spells the metadata's names as the ledger stores them. The observed model version is encoded
@@ -68,19 +121,42 @@ impl SetItem {
     }
 
     /// Replaces digests with pseudonyms and encrypts the output.
-    pub(crate) fn concealed(self, key: &TenantKey) -> Result<Self, FieldError> {
-        let (media_type, output) = key.seal(&self.media_type(), &self.output)?;
+    pub(crate) fn concealed(
+        &self,
+        key: &TenantKey,
+        form: OutputForm,
+        fill_random: &dyn Fn(&mut [u8]),
+    ) -> Result<Self, FieldError> {
+        let fields = key.conceal(self.fields.clone())?;
+        let media_type = self.media_type();
+        let (media_type, output) = match form {
+            OutputForm::Shared => key.seal(&media_type, &self.output)?,
+            OutputForm::OwnKey => {
+                let mut salt = [0; 32];
+                if fields.pattern() == Pattern::ResultOnly {
+                    // Strangers share its fingerprint.
+                    fill_random(&mut salt);
+                } else {
+                    salt = key.output_salt(fields.fingerprint(), self.output_hash, &media_type)?;
+                }
+                key.seal_with_own_key(&salt, &media_type, &self.output)?
+            }
+        };
+
+        let semantic = self.semantic.clone();
         Ok(Self {
-            fields: key.conceal(self.fields)?,
-            semantic: self.semantic.map(|semantic| key.conceal_match(semantic)),
+            fields,
+            semantic: semantic.map(|semantic| key.conceal_match(semantic)),
             output_hash: sha3_256(&output),
             output,
             ttl_ms: self.ttl_ms,
             options: SetOptions {
                 media_type: Some(media_type),
-                told: key.conceal_metadata(self.options.told),
+                told: key.conceal_metadata(self.options.told.clone()),
                 ..self.options
             },
+            is_refresh: self.is_refresh,
+            guards: Vec::new(),
         })
     }
 

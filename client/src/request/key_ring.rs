@@ -173,10 +173,10 @@ impl KeyRing {
     }
 
     /// Returns the last key, which brings the others along. [`KeyRing::from`] reverses this.
-    pub(crate) fn to_key(&self) -> Arc<TenantKey> {
+    pub(crate) fn to_key(&self) -> TenantKey {
         let mut earlier = self.keys.clone();
         earlier.pop();
-        Arc::new(self.last().with_earlier(earlier))
+        self.last().with_earlier(earlier)
     }
 
     fn last(&self) -> &Arc<TenantKey> {
@@ -217,7 +217,7 @@ mod tests {
     fn the_last_key_of_a_ring_writes_and_all_of_them_read() {
         let old = key("acme", 1);
         let new = key("acme", 2);
-        let last = ring(&[&new, &old, &new]).unwrap().to_key();
+        let last = Arc::new(ring(&[&new, &old, &new]).unwrap().to_key());
         assert_eq!(KeyRing::from(Arc::clone(&last)).ids(), [old.id(), new.id()]);
         assert_eq!(last.seal("a/b", b"x"), new.seal("a/b", b"x"));
 

@@ -33,6 +33,14 @@ impl Parameters {
         self
     }
 
+    /// Keeps the parameters whose names pass a test.
+    #[doc(hidden)]
+    pub fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
+        let kept = self.0.iter().filter(|(name, _)| is_kept(name));
+        let kept = kept.map(|(name, value)| (name.to_owned(), value.clone()));
+        self.0 = kept.collect();
+    }
+
     /// Adds a decimal given as text, such as `0.95` or `1e-05`, in normalized form.
     ///
     /// # Errors
@@ -85,6 +93,11 @@ impl Parameters {
     /// Whether there are no parameters.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Returns a parameter that is a string.
+    pub(crate) fn text(&self, name: &str) -> Option<&str> {
+        self.0.get(name)?.as_str()
     }
 
     /// Maps the string values. `replace` gets each name and value, and returns `None` to keep the

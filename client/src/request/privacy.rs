@@ -13,9 +13,10 @@ use std::sync::{Arc, OnceLock};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use candor_ledger::contents::cipher::{self, ValueKey};
+use candor_ledger::contents::output;
 use candor_ledger::digest::{DigestAlgorithm, TaggedDigest, sha3_256};
 use candor_ledger::entry::SemanticMatch;
-use candor_ledger::entry::tenant::ENCRYPTED_MEDIA_TYPE as MEDIA_TYPE;
+use candor_ledger::entry::tenant::{self, ENCRYPTED_MEDIA_TYPE as MEDIA_TYPE};
 use candor_ledger::fingerprint::{ExactFields, FieldError, FingerprintFields, ResultOnlyFields};
 use hmac::{KeyInit as _, Mac as _, SimpleHmac};
 use sha3::Sha3_256;
@@ -23,6 +24,8 @@ use zeroize::Zeroizing;
 
 use crate::request::options::Metadata;
 use crate::request::parameters::Parameters;
+
+mod output_key;
 
 /// First line of a key file.
 const HEADER: &str = "candor-tenant-key v1";
@@ -51,6 +54,9 @@ pub struct TenantKey {
     secrets: Option<Secrets>,
     /// The other keys of this key's ring, oldest first.
     earlier: Vec<Arc<TenantKey>>,
+    /// The setting `output_keys`. A [`Config`](crate::Config) cannot gain a field, so its key
+    /// carries it.
+    pub(crate) has_output_keys: bool,
 }
 
 /// The parts of a key that cannot be derived from an auditor's key.
@@ -127,6 +133,7 @@ impl TenantKey {
                 check: OnceLock::new(),
                 secrets: None,
                 earlier: Vec::new(),
+                has_output_keys: false,
             })
         };
         read()
@@ -177,15 +184,9 @@ impl TenantKey {
             return digest;
         }
 
-        let mut mac = SimpleHmac::<Sha3_256>::new_from_slice(self.digest.as_slice())
-            .expect("invariant: HMAC takes keys of any length");
-        for part in [field, "\n", &digest.to_string()] {
-            mac.update(part.as_bytes());
-        }
-
         TaggedDigest {
             algorithm: DigestAlgorithm::HmacSha3_256,
-            bytes: mac.finalize().into_bytes().into(),
+            bytes: mac(&self.digest, &[field, "\n", &digest.to_string()]),
         }
     }
 
@@ -213,49 +214,31 @@ impl TenantKey {
 
     /// Encrypts an output together with its media type. Returns the media type to record and the
     /// ciphertext. Anyone with the key can use this to check whether a recorded `output_hash`
-    /// belongs to a given output.
+    /// belongs to a given output, unless that has a key of its own
+    /// ([`ClientBuilder::output_keys`](crate::ClientBuilder::output_keys)).
     ///
     /// The ciphertext is longer than the output by 17 bytes plus the length of the media type.
     ///
     /// # Errors
     /// [`FieldError`] for a media type of more than 200 bytes, and for an auditor's key.
     pub fn seal(&self, media_type: &str, output: &[u8]) -> Result<(String, Bytes), FieldError> {
-        let cipher = self.cipher().ok_or_else(|| {
-            FieldError::new(
-                "tenant_key_file",
-                "is an auditor's key, which cannot encrypt",
-            )
-        })?;
-        let sealed = cipher
-            .encrypt(media_type, output)
-            .ok_or_else(|| FieldError {
-                field: "media_type",
-                problem: format!("is too long: `{}` bytes", media_type.len()),
-            })?;
+        let sealed = self.writing_secrets()?.value.encrypt(media_type, output);
+        let sealed = sealed.ok_or_else(|| too_long(media_type))?;
         Ok((format!("{MEDIA_TYPE}{}", self.id()), sealed.into()))
     }
 
-    /// Reverses [`Self::seal`], returning the output's media type and the output.
+    /// Decrypts a stored output of either form, and returns its media type and its bytes.
     ///
     /// # Errors
     /// [`OpenError`] distinguishes another key, a forgery and an unencrypted value.
     pub fn open(&self, media_type: &str, value: &[u8]) -> Result<(String, Bytes), OpenError> {
-        let Some(found) = media_type.strip_prefix(MEDIA_TYPE) else {
-            return Err(OpenError::NotSealed(media_type.to_owned()));
+        let opened = if tenant::has_own_key(media_type) {
+            let secret = self.output_secret(media_type, value)?;
+            output::decrypt(&secret, &self.tenant, value)
+        } else {
+            self.reading_secrets(media_type)?.value.decrypt(value)
         };
-
-        let mut keys = self.earlier.iter().map(Arc::as_ref).chain([self]);
-        let cipher = keys.find(|key| key.id() == found).and_then(Self::cipher);
-        let Some(cipher) = cipher else {
-            let found = found.to_owned();
-            let mut held = self.id();
-            if self.is_for_auditor() {
-                held.push_str(" (an auditor's key, which cannot decrypt)");
-            }
-            return Err(OpenError::OtherKey { found, held });
-        };
-
-        cipher.decrypt(value).ok_or(OpenError::Forged)
+        opened.ok_or(OpenError::Forged)
     }
 
     /// Returns the secret of a record's key, unless its writer has used a key of the tenant's ring
@@ -282,7 +265,7 @@ impl TenantKey {
         })
     }
 
-    pub(super) fn earlier(&self) -> &[Arc<Self>] {
+    pub(crate) fn earlier(&self) -> &[Arc<Self>] {
         &self.earlier
     }
 
@@ -304,6 +287,7 @@ impl TenantKey {
             check: self.check.clone(),
             secrets: None,
             earlier: Vec::new(),
+            has_output_keys: false,
         }
     }
 
@@ -338,11 +322,36 @@ impl TenantKey {
             check: OnceLock::new(),
             secrets: Some(Secrets { root, value }),
             earlier: Vec::new(),
+            has_output_keys: false,
         })
     }
 
-    fn cipher(&self) -> Option<&ValueKey> {
-        Some(&self.secrets.as_ref()?.value)
+    /// Returns the secrets with which this key writes.
+    fn writing_secrets(&self) -> Result<&Secrets, FieldError> {
+        let problem = "is an auditor's key, which cannot encrypt";
+        let secrets = self.secrets.as_ref();
+        secrets.ok_or_else(|| FieldError::new("tenant_key_file", problem))
+    }
+
+    /// Returns the secrets of the key in the ring that a value's media type names.
+    fn reading_secrets(&self, media_type: &str) -> Result<&Secrets, OpenError> {
+        let Some(found) = tenant::output_key_id(media_type) else {
+            return Err(OpenError::NotSealed(media_type.to_owned()));
+        };
+
+        let mut keys = self.earlier.iter().map(Arc::as_ref).chain([self]);
+        if let Some(key) = keys.find(|key| key.id() == found)
+            && let Some(secrets) = &key.secrets
+        {
+            return Ok(secrets);
+        }
+
+        let found = found.to_owned();
+        let mut held = self.id();
+        if self.is_for_auditor() {
+            held.push_str(" (an auditor's key, which cannot decrypt)");
+        }
+        Err(OpenError::OtherKey { found, held })
     }
 
     fn conceal_exact(&self, fields: ExactFields) -> Result<ExactFields, FieldError> {
@@ -373,6 +382,20 @@ impl TenantKey {
         });
         Ok(concealed.to_text())
     }
+}
+
+fn too_long(media_type: &str) -> FieldError {
+    let problem = format!("is too long: `{}` bytes", media_type.len());
+    FieldError::new("media_type", problem)
+}
+
+fn mac(key: &[u8; 32], parts: &[&str]) -> [u8; 32] {
+    let mut mac = SimpleHmac::<Sha3_256>::new_from_slice(key)
+        .expect("invariant: HMAC takes keys of any length");
+    for part in parts {
+        mac.update(part.as_bytes());
+    }
+    mac.finalize().into_bytes().into()
 }
 
 impl std::fmt::Debug for TenantKey {
@@ -444,7 +467,16 @@ mod tests {
                 let (recorded, sealed) = key.seal(media_type, &output).unwrap();
                 assert_eq!(hex::encode(&sealed), value["sealed"]);
                 let opened = key.open(&recorded, &sealed).unwrap();
-                assert_eq!(opened, (media_type.to_owned(), output.into()));
+                assert_eq!(opened, (media_type.to_owned(), output.clone().into()));
+
+                let digest = sha3_256(&output);
+                let salt = key.output_salt(concealed.fingerprint(), digest, media_type);
+                let own = key.seal_with_own_key(&salt.unwrap(), media_type, &output);
+                let (recorded, stored) = own.unwrap();
+                assert_eq!(hex::encode(&stored), value["own_key"]["stored"]);
+                let secret = key.output_secret(&recorded, &stored).unwrap();
+                assert_eq!(hex::encode(*secret), value["own_key"]["secret"]);
+                assert_eq!(key.open(&recorded, &stored).unwrap(), opened);
             }
         }
     }

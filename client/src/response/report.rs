@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use candor_ledger::contents::is_export;
 use candor_ledger::entry::{
     Body, Entry, MemberChange, MissReason, Op, RecordAdd, Refusal, State, Subject, SupersedeBy,
     Verdict,
@@ -92,6 +93,7 @@ fn next_state(state: State, entry: &Entry, expiry: Micros) -> State {
         // A result that is reinstated after its expiry stays expired.
         Body::Reinstate(_) if entry.time >= expiry => State::Expired,
         Body::Write(_) | Body::Reinstate(_) => State::Active,
+        Body::Supersede(_) if entry.is_refresh() => State::Expired,
         Body::Supersede(_) => State::Superseded,
         Body::Erase(_) => State::Erased,
         Body::Revoke(_) => State::Revoked,
@@ -268,6 +270,10 @@ fn describe_event(entry: &Entry) -> String {
             let bytes = write.output_len;
             format!("{actor} recorded a result (version {version}, {bytes} bytes)")
         }
+        Body::ReadAsOf(read) if is_export(entry) => {
+            let write = read.as_of.last().unwrap_or_default();
+            format!("{actor} exported the output of entry {write}")
+        }
         Body::ReadAsOf(read) => match read.time {
             Some(time) => format!("{actor} looked up the result as of {time}"),
             None => format!(
@@ -275,7 +281,16 @@ fn describe_event(entry: &Entry) -> String {
                 read.as_of
             ),
         },
-        Body::ReadHit(hit) => format!("{actor} received the result (version {})", hit.version),
+        Body::ReadHit(hit) => {
+            let received = format!("{actor} received the result (version {})", hit.version);
+            match &hit.semantic {
+                Some(asked) => format!(
+                    "{received} for the prompt {}, of similarity {}",
+                    asked.original_prompt_hash, asked.similarity
+                ),
+                None => received,
+            }
+        }
         Body::ReadMiss(miss) => {
             let explanation = describe_miss(&miss.reason);
             format!("{actor} requested the result and received none: {explanation}")
@@ -288,6 +303,9 @@ fn describe_event(entry: &Entry) -> String {
             describe_operation(refused.asked),
             describe_refusal(&refused.refusal)
         ),
+        Body::Supersede(_) if entry.is_refresh() => {
+            format!("{actor} ended the result, to replace it with a fresh one")
+        }
         Body::Supersede(supersede) => match &supersede.by {
             SupersedeBy::Client {
                 successor, reason, ..
@@ -319,6 +337,10 @@ fn describe_event(entry: &Entry) -> String {
                 Verdict::Proved => "proved",
                 Verdict::Refuted => "refuted",
             }
+        ),
+        Body::ModelSupersede(change) if entry.reinstates_model() => format!(
+            "{actor} reinstated the model; reason: {}",
+            escaped(&change.reason)
         ),
         Body::ModelSupersede(supersede) => format!(
             "{actor} superseded the model with {}; reason: {}",

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, Entry, Subject, Write};
 use candor_ledger::evidence::{Claim, Evidence, EvidenceBuilder, EvidenceError};
+use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
 use candor_ledger::tree::NodeHash;
 use candor_records::schema::{HoldAction, RecordKind, field};
@@ -106,13 +107,41 @@ impl AuditTrail {
 
     /// Returns the latest accepted write.
     pub fn newest_write(&self) -> Option<(&TrailEntry, &Write)> {
+        self.writes().next_back()
+    }
+
+    /// Returns the subject, if it is a fingerprint.
+    pub(crate) fn fingerprint(&self) -> Option<Fingerprint> {
+        match self.subject {
+            Subject::Fingerprint(fingerprint) => Some(fingerprint),
+            _ => None,
+        }
+    }
+
+    /// Returns the accepted writes, oldest first.
+    pub(crate) fn writes(&self) -> impl DoubleEndedIterator<Item = (&TrailEntry, &Write)> {
         self.entries
             .iter()
-            .rev()
-            .find_map(|event| match &event.entry.body {
+            .filter_map(|event| match &event.entry.body {
                 Body::Write(write) => Some((event, &**write)),
                 _ => None,
             })
+    }
+
+    /// Returns the write that created a version. Later ones renew it.
+    pub(crate) fn first_write_of(&self, version: u64) -> Option<&TrailEntry> {
+        let (event, _) = self.writes().find(|(_, write)| write.version == version)?;
+        Some(event)
+    }
+
+    /// Returns the revocation of the newest result, unless it was reinstated.
+    pub(crate) fn standing_revocation(&self) -> Option<&TrailEntry> {
+        let changes_state = |event: &&TrailEntry| {
+            let body = &event.entry.body;
+            matches!(body, Body::Write(_) | Body::Revoke(_) | Body::Reinstate(_))
+        };
+        let last = self.entries.iter().rev().find(changes_state)?;
+        matches!(last.entry.body, Body::Revoke(_)).then_some(last)
     }
 
     /// Builds evidence that anyone with the public keys can verify offline, from the sealed events

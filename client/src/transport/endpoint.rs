@@ -9,6 +9,7 @@ use candor_proto::access_v1::access_service_client::AccessServiceClient;
 use candor_proto::audit_v1::audit_service_client::AuditServiceClient;
 use candor_proto::audit_v1::backup_service_client::BackupServiceClient;
 use candor_proto::cache_v1::cache_service_client::CacheServiceClient;
+use candor_proto::cache_v1::result_service_client::ResultServiceClient;
 use candor_proto::cluster_v1::cluster_service_client::ClusterServiceClient;
 use candor_proto::cluster_v1::key_service_client::KeyServiceClient;
 use candor_proto::record_v1::erasure_service_client::ErasureServiceClient;
@@ -217,6 +218,12 @@ impl Endpoints {
 impl NodeChannel {
     pub(crate) fn cache(&self) -> CacheServiceClient<UnaryChannel> {
         CacheServiceClient::new(UnaryChannel(self.channel.clone()))
+            .max_decoding_message_size(RESPONSE_LEN_MAX)
+            .max_encoding_message_size(RESPONSE_LEN_MAX)
+    }
+
+    pub(crate) fn results(&self) -> ResultServiceClient<UnaryChannel> {
+        ResultServiceClient::new(UnaryChannel(self.channel.clone()))
             .max_decoding_message_size(RESPONSE_LEN_MAX)
             .max_encoding_message_size(RESPONSE_LEN_MAX)
     }

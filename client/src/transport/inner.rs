@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use candor_ledger::entry::{Params, SemanticMatch, Subject};
+use candor_ledger::entry::{SemanticMatch, Subject};
 use candor_ledger::fingerprint::{FieldError, FingerprintFields};
 use candor_ledger::ids::{RequestId, Seq};
 use candor_ledger::time::Micros;
@@ -16,12 +16,12 @@ use tokio::time::Instant;
 use crate::environment::Environment;
 use crate::error::Error;
 use crate::proof::misbehaviour::Misbehaviour;
-use crate::request::item::SetItem;
 use crate::request::key_ring::KeyRing;
 use crate::request::privacy::TenantKey;
 use crate::transport::checkpoint_store::CheckpointStore;
 use crate::transport::endpoint::Endpoints;
 use crate::transport::lookup_queue::LookupQueue;
+use crate::transport::outage::Outage;
 use crate::transport::penalty::Penalties;
 use crate::transport::register::RegisterCache;
 use crate::transport::request_id::RequestIdGenerator;
@@ -44,7 +44,9 @@ pub(crate) struct Inner {
     /// The last key of `key_ring`.
     pub(crate) tenant_key: Option<Arc<TenantKey>>,
     pub(crate) key_ring: Option<KeyRing>,
+    pub(crate) has_output_keys: bool,
     pub(crate) register: RegisterCache,
+    pub(crate) outage: Outage,
     pub(crate) max_age: Duration,
     pub(crate) timeout: Duration,
     pub(crate) attempt_timeout: Duration,
@@ -118,30 +120,6 @@ impl Inner {
             Some(key) => semantic.map(|semantic| key.conceal_match(semantic)),
             None => semantic,
         }
-    }
-
-    /// Prepares an item for sending, encrypting it if the client has a tenant key.
-    ///
-    /// # Errors
-    /// Also fails if the output is too large. A node would drop the connection, leaving the outcome
-    /// unknown.
-    pub(crate) fn conceal_item(&self, item: SetItem) -> Result<SetItem, FieldError> {
-        let item = item.with_encoded_names();
-        let item = match &self.tenant_key {
-            Some(key) => item.concealed(key)?,
-            None => item,
-        };
-
-        let len = item.output.len();
-        let len_max = Params::DEFAULT.value_len_max;
-        if u64::try_from(len).is_ok_and(|len| len <= len_max) {
-            return Ok(item);
-        }
-
-        Err(FieldError {
-            field: "output",
-            problem: format!("has `{len}` bytes, more than the limit of {len_max}"),
-        })
     }
 
     /// Returns the media type and bytes of a verified value, decrypted if the client has a tenant

@@ -7,6 +7,7 @@ use std::time::Duration;
 use candor_ledger::entry::Entry;
 use candor_ledger::entry::tenant::Register;
 use candor_ledger::ids::Seq;
+use candor_ledger::rules::RULES_V6;
 use candor_runtime::locked;
 use tokio::time::Instant;
 
@@ -68,6 +69,11 @@ impl TenantState {
 
     pub(crate) fn orders_calls(&self) -> bool {
         self.rules >= ORDERING_RULES
+    }
+
+    /// Returns whether every node has `ResultService`, and outputs may have their own keys.
+    pub(crate) fn has_result_service(&self) -> bool {
+        self.rules >= RULES_V6
     }
 
     /// Returns whether the ledger has had registers since its first entry.

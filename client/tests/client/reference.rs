@@ -93,6 +93,7 @@ fn the_client_configuration_reference_is_up_to_date() {
             "PathBuf" => "path",
             "String" => "string",
             "Vec<String>" => "list of strings",
+            "bool" => "boolean",
             "u64" => "integer",
             other => panic!("`{key}` has the unknown type `{other}`"),
         };

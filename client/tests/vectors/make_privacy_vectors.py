@@ -40,6 +40,7 @@ class TenantKey:
             info = b"candor.tenant-key.v1/" + purpose + b"\n" + tenant.encode("ascii")
             return HKDFExpand(SHA3_256(), length, info).derive(secret)
 
+        self.tenant, self.derive = tenant, derive
         encoded = base64.b64encode(secret).decode("ascii")
         self.file = f"candor-tenant-key v1\ntenant {tenant}\nsecret {encoded}\n"
         self.digest = derive(b"digest", 32)
@@ -59,6 +60,14 @@ class TenantKey:
         name = media_type.encode("ascii")
         plain = bytes([len(name)]) + name + output
         return AESSIV(self.value).encrypt(plain, [b"candor.value.v1"])
+
+    def seal_with_own_key(self, fingerprint: str, media_type: str, output: bytes) -> dict[str, str]:
+        message = f"{fingerprint}\n{sha3(output)}\n{media_type}".encode("ascii")
+        salt = hmac.new(self.derive(b"output-salt", 32), message, hashlib.sha3_256).digest()
+        secret = self.derive(b"output/" + salt.hex().encode("ascii"), 32)
+        own = TenantKey(self.tenant, secret)
+        stored = salt + own.derive(b"commitment", 32) + own.seal(media_type, output)
+        return {"secret": secret.hex(), "stored": stored.hex()}
 
 
 def sha3(data):
@@ -108,6 +117,9 @@ def case(rng, tenant):
                 "output": output.hex(),
                 "sealed": sealed.hex(),
                 "output_hash": sha3(sealed),
+                "own_key": key.seal_with_own_key(
+                    fingerprint(with_digests(pseudonyms)), media_type, output
+                ),
             }
         )
     return {

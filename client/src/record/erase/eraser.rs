@@ -22,6 +22,7 @@ use super::candidate::{Candidate, CandidateReason, CandidateReview};
 use super::copies::{Copies, RelatedCase};
 use super::nested::{self, Nesting};
 use super::outcome::{ErasedValue, Erasure, Remaining, RemainingReason};
+use super::shared::SharedOutputs;
 use super::survey::{Survey, inventory_of, records_of};
 use super::values::{IN_FLIGHT_MAX, ValueToErase};
 use crate::client::Client;
@@ -32,6 +33,7 @@ use crate::request::options::{ChangeOptions, WaitFor};
 use crate::request::record::KEY_ROLE;
 use crate::response::recorded::Recorded;
 use crate::response::trail::AuditTrail;
+use crate::verify::tagged;
 
 pub(super) struct Eraser<'e> {
     client: &'e Client,
@@ -56,6 +58,7 @@ pub(super) struct Eraser<'e> {
     queue: Vec<QueuedValue>,
     /// If set, values are listed here instead of being erased.
     pub(super) dry_run: Option<Vec<(Subject, String)>>,
+    pub(super) shared: SharedOutputs,
     pub(super) result: Erasure,
 }
 
@@ -101,6 +104,7 @@ impl<'e> Eraser<'e> {
             review: CandidateReview::default(),
             queue: Vec::new(),
             dry_run: None,
+            shared: SharedOutputs::default(),
             result: Erasure::default(),
         }
     }
@@ -512,7 +516,8 @@ impl<'e> Eraser<'e> {
         trail: &AuditTrail,
         records: &[Record<'_>],
     ) -> Result<(), Error> {
-        if let Some((event, _)) = trail.newest_write() {
+        if let Some((event, newest)) = trail.newest_write() {
+            self.note_earlier_outputs(trail, newest.output_hash);
             return self.erase_cached_output(&event.entry).await;
         }
         let Subject::Decision(id) = &trail.subject else {
@@ -563,18 +568,73 @@ impl<'e> Eraser<'e> {
             _ => return Ok(()),
         };
         self.result.is_found = true;
-        if decision.is_some_and(|id| self.held.contains(id)) || !self.seen_outputs.insert(digest) {
+        if decision.is_some_and(|id| self.held.contains(id)) {
+            return Ok(());
+        }
+        if !self.seen_outputs.insert(digest) {
+            if let Body::Write(write) = &entry.body {
+                self.shared.add(entry, write);
+            }
             return Ok(());
         }
 
         let trail = self.client.auditlog(&entry.subject.to_string()).await?;
+        self.note_exports(&trail, digest);
         if inventory_of(&trail).is_erased(&digest) {
             return Ok(());
+        }
+
+        let write_seq = match &entry.body {
+            Body::ReadHit(hit) => hit.write_seq,
+            _ => entry.seq,
+        };
+        if let Some((event, write)) = trail
+            .writes()
+            .find(|(event, _)| event.entry.seq == write_seq)
+        {
+            self.shared.add(&event.entry, write);
         }
 
         let description = format!("the output of entry {}", entry.seq);
         self.enqueue(&entry.subject, digest, description);
         self.flush_if_full().await
+    }
+
+    /// Names the files that were made of an output. An export reads it as of its write.
+    fn note_exports(&mut self, trail: &AuditTrail, digest: [u8; 32]) {
+        let writes = trail
+            .writes()
+            .filter(|(_, write)| write.output_hash == digest);
+        let moments: Vec<_> = writes
+            .filter_map(|(event, _)| event.entry.seq.size_including())
+            .collect();
+
+        for entry in trail.entries.iter().map(|event| &event.entry) {
+            if let Body::ReadAsOf(read) = &entry.body
+                && is_export(entry)
+                && moments.contains(&read.as_of)
+            {
+                let description = describe_export(entry);
+                self.add_remaining(&trail.subject, RemainingReason::Exported, description);
+            }
+        }
+    }
+
+    /// Names the other outputs of a fingerprint that still exist, and can still be exported.
+    fn note_earlier_outputs(&mut self, trail: &AuditTrail, newest: [u8; 32]) {
+        let inventory = inventory_of(trail);
+        let mut seen = BTreeSet::from([newest]);
+        for (event, write) in trail.writes() {
+            let digest = write.output_hash;
+            if seen.insert(digest) && !inventory.is_erased(&digest) {
+                let description = format!(
+                    "entry {} has an earlier output: erase its case or person, or its digest {}",
+                    event.entry.seq,
+                    tagged(&digest)
+                );
+                self.add_remaining(&trail.subject, RemainingReason::EarlierOutput, description);
+            }
+        }
     }
 
     /// Reads a subject's lifecycle, with the erasures that were queued for it.

@@ -56,6 +56,9 @@ pub enum ErasureStatus {
 pub struct ErasurePreview {
     /// The contents and cached outputs that it would erase, each as its subject and a description.
     pub erasable: Vec<(Subject, String)>,
+    /// How many of the last in `erasable` are not the target's. They are cached results of other
+    /// requests, whose equal outputs have no keys of their own.
+    pub other_results: usize,
     /// What would still exist, and why.
     pub remaining: Vec<Remaining>,
     /// The parts of the ledger in which it could not look for the person.
@@ -110,6 +113,8 @@ pub enum RemainingReason {
     SharedPiece,
     /// Contents were put into a report or an evidence file, which no erasure reaches.
     Exported,
+    /// An erasure by fingerprint takes only the newest output.
+    EarlierOutput,
 }
 
 impl ErasurePreview {
@@ -119,12 +124,19 @@ impl ErasurePreview {
         let cases: BTreeSet<_> = subjects
             .filter(|subject| matches!(subject, Subject::Decision(_)))
             .collect();
-        let values = counted(self.erasable.len(), "value");
+        let values = counted(self.erasable.len() - self.other_results, "value");
         let mut sentences = vec![format!(
             "This would erase {values} of {}.",
             counted(cases.len(), "case")
         )];
 
+        if self.other_results > 0 {
+            let results = counted(self.other_results, "cached result");
+            sentences.push(format!(
+                "It would also take {results} of other requests, because equal outputs share a \
+                 stored value unless `output_keys` is on."
+            ));
+        }
         if self.branches > 1 {
             let count = self.branches;
             sentences.push(format!(
@@ -295,6 +307,7 @@ impl RemainingReason {
             Self::Unattributed => "unattributed",
             Self::SharedPiece => "shared_piece",
             Self::Exported => "exported",
+            Self::EarlierOutput => "earlier_output",
         }
     }
 }

@@ -1,0 +1,399 @@
+//! Lists who received a cached answer: the calls for which it was computed, and every hit.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use candor_ledger::batch_read::RECORDS_MAX;
+use candor_ledger::entry::{Body, Entry, SemanticMatch, Subject, Write, tenant};
+use candor_ledger::fingerprint::Fingerprint;
+use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
+use candor_proto::ErrorCode;
+use candor_records::privacy::PERSON_IDS_ROLE;
+use candor_records::schema::{RecordKind, field};
+use candor_records::view::Record;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::record::batch_read::{Access, Wanted};
+use crate::request::record::Search;
+use crate::response::recorded::Recorded;
+use crate::response::trail::AuditTrail;
+
+/// One call that received an answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Delivery {
+    /// The time of its entry.
+    pub time: Micros,
+    /// The hit, the write or else the call's record.
+    pub entry: Seq,
+    /// How the call got the answer.
+    pub kind: DeliveryKind,
+    /// The result, which may be a [related](crate::Revocations::related) one.
+    pub fingerprint: Fingerprint,
+    /// The result's version, unless the call's answer was not cached.
+    pub version: Option<u64>,
+    /// The write whose output it received, likewise.
+    pub stored_in: Option<Seq>,
+    /// The principal that made the call to the ledger, such as a gateway.
+    pub actor: String,
+    /// The principal that called that gateway.
+    pub caller: Option<String>,
+    /// The case that the call belongs to.
+    pub case: Option<String>,
+    /// The pseudonyms of the persons that the call names.
+    pub pseudonyms: Vec<String>,
+    /// Their IDs.
+    pub persons: PersonIds,
+}
+
+/// How a call got an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DeliveryKind {
+    /// The model gave it, and it was cached.
+    Computed,
+    /// The model answered the same request, and that was not cached. Its words may differ.
+    NotCached,
+    /// It came from the cache, for the same request.
+    Hit,
+    /// It came from the cache, for a similar prompt.
+    SemanticHit,
+}
+
+/// The IDs of a call's persons, or why they are unknown.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PersonIds {
+    /// The IDs, as the caller gave them.
+    Known(Vec<String>),
+    /// No record of the call was found.
+    NoRecord,
+    /// The call's record names nobody.
+    Nobody,
+    /// The record has only pseudonyms, because `keep_person_ids` was off.
+    NotKept,
+    /// They were erased.
+    Erased,
+    /// This client lacks the right or the key to read them.
+    Unreadable,
+}
+
+impl DeliveryKind {
+    /// Returns the word for this in output.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Computed => "computed",
+            Self::NotCached => "not cached",
+            Self::Hit => "exact",
+            Self::SemanticHit => "semantic",
+        }
+    }
+}
+
+impl PersonIds {
+    /// Returns the IDs for a reader, or else in brackets why they are unknown.
+    #[doc(hidden)]
+    pub fn describe(&self) -> String {
+        match self {
+            Self::Known(ids) => ids.join("; "),
+            unknown => format!("({})", unknown.note()),
+        }
+    }
+
+    /// Says why the IDs are unknown. It is empty if they are known.
+    pub fn note(&self) -> &'static str {
+        match self {
+            Self::Known(_) => "",
+            Self::NoRecord => "no record of the call was found",
+            Self::Nobody => "the call names no person",
+            Self::NotKept => "only a pseudonym was kept",
+            Self::Erased => "the person's ID was erased",
+            Self::Unreadable => "no right or no key to read the person's ID",
+        }
+    }
+}
+
+impl Delivery {
+    /// The headings for [`Self::to_row`].
+    #[doc(hidden)]
+    pub const COLUMNS: [&str; 12] = [
+        "time",
+        "served_to",
+        "caller",
+        "decision",
+        "pseudonym",
+        "match",
+        "entry",
+        "stored_in",
+        "person",
+        "version",
+        "fingerprint",
+        "note",
+    ];
+
+    /// Returns the cells of a table. Several persons share one.
+    #[doc(hidden)]
+    pub fn to_row(&self) -> [String; 12] {
+        let persons = match &self.persons {
+            PersonIds::Known(ids) => ids.join("; "),
+            _ => String::new(),
+        };
+        let version = self.version.map(|version| version.to_string());
+        let stored_in = self.stored_in.map(|seq| seq.to_string());
+        [
+            self.time.to_string(),
+            self.actor.clone(),
+            self.caller.clone().unwrap_or_default(),
+            self.case.clone().unwrap_or_default(),
+            self.pseudonyms.join("; "),
+            self.kind.as_str().to_owned(),
+            self.entry.to_string(),
+            stored_in.unwrap_or_default(),
+            persons,
+            version.unwrap_or_default(),
+            self.fingerprint.to_hex(),
+            self.persons.note().to_owned(),
+        ]
+    }
+
+    /// Returns the object that the command line and Python show.
+    #[doc(hidden)]
+    pub fn to_json(&self) -> serde_json::Value {
+        let (persons, note) = match &self.persons {
+            PersonIds::Known(ids) => (ids.as_slice(), None),
+            unknown => ([].as_slice(), Some(unknown.note())),
+        };
+        serde_json::json!({
+            "time": self.time.to_string(),
+            "persons": persons,
+            "decision": self.case,
+            "caller": self.caller,
+            "served_to": self.actor,
+            "match": self.kind.as_str(),
+            "version": self.version,
+            "entry": self.entry.0,
+            "stored_in": self.stored_in.map(|seq| seq.0),
+            "fingerprint": self.fingerprint.to_string(),
+            "pseudonyms": self.pseudonyms,
+            "note": note,
+        })
+    }
+
+    fn new(entry: &Entry, fingerprint: Fingerprint, kind: DeliveryKind) -> Self {
+        Self {
+            time: entry.time,
+            entry: entry.seq,
+            kind,
+            fingerprint,
+            version: None,
+            stored_in: None,
+            actor: entry.actor.clone(),
+            caller: None,
+            case: None,
+            pseudonyms: Vec::new(),
+            persons: PersonIds::NoRecord,
+        }
+    }
+
+    fn add_call(&mut self, call: Record<'_>) {
+        self.caller = call.get(field::GATEWAY_CALLER).map(str::to_owned);
+        self.case = case_of(call).map(str::to_owned);
+        self.pseudonyms = tenant::persons(call.entry);
+        self.persons = if self.pseudonyms.is_empty() {
+            PersonIds::Nobody
+        } else {
+            PersonIds::NotKept
+        };
+    }
+}
+
+impl Client {
+    /// Lists every call that received a cached answer, oldest first. That covers all versions of
+    /// the result, and the [related](crate::Revocations::related) results. Reading the persons' IDs
+    /// is recorded in the ledger.
+    ///
+    /// # Errors
+    /// [`Error::Field`] if the fingerprint has no result. See [`Error`] for the rest.
+    #[compiled_once]
+    pub async fn recipients(&self, fingerprint: Fingerprint) -> Result<Vec<Delivery>, Error> {
+        self.await_committed().await?;
+        let own = self.existing_result_trail(fingerprint).await?;
+
+        let mut deliveries = Vec::new();
+        for trail in self.related_trails(&own).await?.iter().chain([&own]) {
+            let Some(fingerprint) = trail.fingerprint() else {
+                continue;
+            };
+            let calls = self.records_naming(fingerprint, RecordKind::Inference);
+            let mut calls = calls.await?;
+            calls.retain(|call| names(call) == Some(fingerprint));
+            self.add_unnamed_first_calls(trail, &mut calls).await?;
+
+            let mut found = join(fingerprint, trail, &calls);
+            for chunk in found.chunks_mut(RECORDS_MAX) {
+                self.read_person_ids(chunk).await?;
+            }
+            deliveries.extend(found.into_iter().map(|(delivery, _)| delivery));
+        }
+
+        deliveries.sort_by_key(|delivery| delivery.entry);
+        Ok(deliveries)
+    }
+
+    /// Adds the calls that wrote a result, and whose records do not name it. Gateways of 0.4.0 and
+    /// earlier never did, and one that has just started may not know the version's generation.
+    async fn add_unnamed_first_calls(
+        &self,
+        trail: &AuditTrail,
+        calls: &mut Vec<Entry>,
+    ) -> Result<(), Error> {
+        for (event, write) in trail.writes() {
+            let is_candidate = |call: &Entry| has_written(call, &event.entry, write);
+            if write.told.trace_id.is_none() || calls.iter().any(is_candidate) {
+                continue;
+            }
+
+            let search = Search {
+                trace_id: write.told.trace_id.clone(),
+                kind: Some(RecordKind::Inference.name().to_owned()),
+                ..Search::default()
+            };
+            let mut found = self.find_all(&search).await?;
+            found.retain(|call| is_candidate(&call.entry) && call.occurred() <= event.entry.time);
+            let latest = found.into_iter().max_by_key(Recorded::occurred);
+            calls.extend(latest.map(|call| call.entry));
+        }
+        Ok(())
+    }
+
+    async fn read_person_ids(
+        &self,
+        deliveries: &mut [(Delivery, Option<Record<'_>>)],
+    ) -> Result<(), Error> {
+        let has_ids = |call: &Record<'_>| call.body.content.contains_key(PERSON_IDS_ROLE);
+        let calls = deliveries.iter().filter_map(|(_, call)| *call);
+        let wanted = calls.filter(has_ids);
+        let wanted: Vec<_> = wanted
+            .map(|call| Wanted::of(call.entry, [PERSON_IDS_ROLE]))
+            .collect();
+
+        let mut reader = self.content_reader();
+        let may_read = match reader.prefetch(Access::Search, &wanted).await {
+            Err(error) if error.error_code() == Some(ErrorCode::PermissionDenied) => false,
+            result => result.map(|()| true)?,
+        };
+
+        for (delivery, call) in deliveries {
+            let Some(call) = call.filter(has_ids) else {
+                continue;
+            };
+            if !may_read {
+                delivery.persons = PersonIds::Unreadable;
+                continue;
+            }
+
+            let content = reader.read(call.entry.seq, PERSON_IDS_ROLE).await;
+            delivery.persons = match content.and_then(|content| content.whole()) {
+                Ok(content) => serde_json::from_slice(&content.value)
+                    .map_or(PersonIds::Unreadable, PersonIds::Known),
+                Err(error) if error.is_erased() => PersonIds::Erased,
+                Err(Error::NotOpened { .. }) => PersonIds::Unreadable,
+                Err(error) => return Err(error),
+            };
+        }
+        Ok(())
+    }
+}
+
+/// Pairs a result's writes and hits with the records of their calls, which come newest first. Only
+/// the principal of an entry can say whom that was for.
+fn join<'c>(
+    fingerprint: Fingerprint,
+    trail: &AuditTrail,
+    calls: &'c [Entry],
+) -> Vec<(Delivery, Option<Record<'c>>)> {
+    let mut served = BTreeMap::new();
+    let mut computed = Vec::new();
+    for call in calls.iter().rev().filter_map(Record::of) {
+        match call.get(field::READ_SEQ) {
+            Some(hit) => drop(served.insert((Seq(hit), call.entry.actor.as_str()), call)),
+            None => computed.push(call),
+        }
+    }
+
+    let mut deliveries: Vec<(Delivery, Option<Record<'c>>)> = Vec::new();
+    let mut lookups = BTreeSet::new();
+    // Newest first, because a lookup that was retried got its answer from the last attempt.
+    for entry in trail.entries.iter().rev().map(|event| &event.entry) {
+        let Body::ReadHit(hit) = &entry.body else {
+            continue;
+        };
+        let call = served.remove(&(entry.seq, entry.actor.as_str()));
+        if !lookups.insert((entry.request_id, &entry.actor)) && call.is_none() {
+            continue;
+        }
+
+        // A gateway reads a prompt's own answer as a match of similarity 1.
+        let is_similar = |semantic: &SemanticMatch| semantic.similarity.to_string() != "1";
+        let kind = if hit.semantic.as_ref().is_some_and(is_similar) {
+            DeliveryKind::SemanticHit
+        } else {
+            DeliveryKind::Hit
+        };
+        let mut delivery = Delivery::new(entry, fingerprint, kind);
+        delivery.version = Some(hit.version);
+        delivery.stored_in = Some(hit.write_seq);
+        deliveries.push((delivery, call));
+    }
+
+    for (event, write) in trail.writes() {
+        let mut delivery = Delivery::new(&event.entry, fingerprint, DeliveryKind::Computed);
+        delivery.version = Some(write.version);
+        delivery.stored_in = Some(event.entry.seq);
+        delivery.case.clone_from(&write.told.decision);
+
+        let is_its_call = |call: &Record<'_>| has_written(call.entry, &event.entry, write);
+        let position = computed.iter().position(is_its_call);
+        deliveries.push((delivery, position.map(|position| computed.remove(position))));
+    }
+
+    for call in computed {
+        let delivery = Delivery::new(call.entry, fingerprint, DeliveryKind::NotCached);
+        deliveries.push((delivery, Some(call)));
+    }
+
+    for (delivery, call) in &mut deliveries {
+        if let Some(call) = call {
+            delivery.add_call(*call);
+        }
+    }
+    deliveries
+}
+
+/// Returns the result that a call's record names.
+fn names(call: &Entry) -> Option<Fingerprint> {
+    Fingerprint::parse(Record::of(call)?.get(field::FINGERPRINT)?).ok()
+}
+
+/// Returns whether a call may be the one whose answer `entry` has cached.
+fn has_written(call: &Entry, entry: &Entry, write: &Write) -> bool {
+    let Some(record) = Record::of(call) else {
+        return false;
+    };
+
+    // A gateway's call keeps its trace, but may join the case of a conversation after the write.
+    let is_same_call = match write.told.trace_id.as_deref() {
+        Some(trace) => record.get(field::TRACE_ID) == Some(trace),
+        None => case_of(record) == write.told.decision.as_deref(),
+    };
+    is_same_call && call.actor == entry.actor && !record.has(field::READ_SEQ)
+}
+
+fn case_of(call: Record<'_>) -> Option<&str> {
+    match &call.entry.subject {
+        Subject::Decision(case) => Some(case),
+        _ => None,
+    }
+}

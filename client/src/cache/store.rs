@@ -1,0 +1,381 @@
+//! Stores outputs, one at a time or in batches.
+
+use std::slice;
+use std::time::Duration;
+
+use candor_ledger::digest::TaggedDigest;
+use candor_ledger::entry::Body;
+use candor_ledger::fingerprint::FieldError;
+use candor_ledger::ids::RequestId;
+use candor_ledger::rules::REFRESH_REASON;
+use candor_macros::compiled_once;
+use candor_proto::cache_v1::store_result::Outcome;
+use candor_proto::{ErrorCode, cache_v1 as wire};
+use futures::future::{join_all, try_join_all};
+use tokio::time::Instant;
+
+use super::batch::ITEMS_MAX;
+use super::convert::set_item;
+use super::prepared::{PreparedSet, barred};
+use super::revocation::latest_change;
+use crate::client::Client;
+use crate::error::Error;
+use crate::proof::unproven::Unproven;
+use crate::request::item::SetItem;
+use crate::request::options::{ChangeOptions, WaitFor, acknowledgement};
+use crate::response::recorded::Attested;
+use crate::response::trail::{AuditTrail, TrailEntry};
+use crate::transport::batch::{ItemOutcome, Round, check_result_count, to_item_outcome};
+use crate::transport::call::CallKind;
+use crate::transport::endpoint::NodeChannel;
+use crate::transport::register::WriteRequirements;
+use crate::verify::change;
+
+/// Output bytes at which a batch is split. A single value of 8 MiB still fits.
+const BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// The bytes that an alias adds to a request.
+const ALIAS_BYTES: usize = 170;
+
+/// The times that an output is sent: it may have to change its form, and a refresh may lose a race.
+const ROUNDS_MAX: usize = 4;
+
+/// What the node made of one output.
+enum Stored {
+    Written(Box<Attested>),
+    Alias(wire::AliasMatch),
+}
+
+/// The stage that stores wait for, and until when.
+#[derive(Clone, Copy)]
+struct Wait {
+    stage: Option<WaitFor>,
+    deadline: Instant,
+}
+
+impl Client {
+    /// Caches several outputs. Returns the outcomes in the order of `items`. An entry that is not
+    /// sealed within `timeout` is returned without its proof.
+    ///
+    /// # Errors
+    /// Fails before sending anything if a field is invalid, or the client has an auditor's key. All
+    /// other errors are reported per item.
+    #[compiled_once]
+    pub async fn set_batch(
+        &self,
+        items: Vec<SetItem>,
+        wait_for: Option<WaitFor>,
+        timeout: Option<Duration>,
+    ) -> Result<Vec<Result<Attested, Error>>, Error> {
+        let inner = &*self.inner;
+        inner.ensure_writer()?;
+        let needs: Vec<_> = items.iter().map(WriteRequirements::for_result).collect();
+        let known = inner.register.known();
+        let sets: Vec<_> = items
+            .into_iter()
+            .map(|item| PreparedSet::new(inner, &known, item))
+            .collect::<Result<_, FieldError>>()?;
+
+        let state = match self.admit_all(&needs, inner.deadline(timeout)).await {
+            Ok(state) => state,
+            Err(error) => return Ok(vec![Err(error); sets.len()]),
+        };
+        let mut sets: Vec<_> = sets
+            .into_iter()
+            .map(|set| set.update(inner, &state))
+            .collect::<Result<_, FieldError>>()?;
+
+        let mut outcomes = Vec::new();
+        let mut rest = sets.as_mut_slice();
+        while !rest.is_empty() {
+            let chunk;
+            (chunk, rest) = rest.split_at_mut(chunk_len(rest));
+            let wait = Wait {
+                stage: wait_for,
+                deadline: inner.deadline(timeout),
+            };
+            outcomes.extend(self.store_chunk(chunk, wait).await);
+        }
+
+        // The next batch then fails with the cause, before it is sent.
+        let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
+        self.changed_since(&state, errors).await;
+        Ok(outcomes)
+    }
+
+    /// Caches one output, under the item's own options and conditions.
+    ///
+    /// # Errors
+    /// See [`Client::set_attested`].
+    #[doc(hidden)]
+    #[compiled_once]
+    pub async fn store(&self, item: SetItem) -> Result<Attested, Error> {
+        let inner = &*self.inner;
+        inner.ensure_writer()?;
+        let wait = Wait {
+            stage: item.options.wait_for,
+            deadline: inner.deadline(item.options.timeout),
+        };
+        let needs = WriteRequirements::for_result(&item);
+        let set = PreparedSet::new(inner, &inner.register.known(), item)?;
+
+        let state = self
+            .admit_all(slice::from_ref(&needs), wait.deadline)
+            .await?;
+        let mut set = set.update(inner, &state)?;
+        let outcome = if set.is_conditional() {
+            let mut outcomes = self.store_chunk(slice::from_mut(&mut set), wait).await;
+            let outcome = outcomes.pop().expect("invariant: each item has an outcome");
+            outcome.map_err(as_single)
+        } else {
+            self.store_without_result_service(&set, wait).await
+        };
+
+        // If the tenant's keys changed meanwhile, report that as the cause of a rejection.
+        if let Some(state) = self.changed_since(&state, outcome.as_ref().err()).await {
+            inner.check_writing(&state, &needs)?;
+        }
+        outcome
+    }
+
+    /// Sends a plain set. Before version 6 of the rules, a refresh makes room by a revocation.
+    async fn store_without_result_service(
+        &self,
+        set: &PreparedSet,
+        wait: Wait,
+    ) -> Result<Attested, Error> {
+        self.check_bars(set).await?;
+
+        let outcome = self.send_set(set, wait).await;
+        if let Err(Error::Conflict { held, .. }) = &outcome
+            && set.item.is_refresh
+            && let Ok(held) = TaggedDigest::parse(held)
+        {
+            let fingerprint = set.item.fields.fingerprint();
+            let options = ChangeOptions::default();
+            self.revoke_alone(fingerprint, held.bytes, REFRESH_REASON, options)
+                .await?;
+            return self.send_set(set, wait).await;
+        }
+        outcome
+    }
+
+    /// Before version 6 of the rules, the client itself reads whether a guard or an alias bars a set.
+    async fn check_bars(&self, set: &PreparedSet) -> Result<(), Error> {
+        if set.has_result_service {
+            return Ok(());
+        }
+
+        let guards = set.guards.iter().map(|guard| (*guard, None));
+        let aliases = set
+            .aliases
+            .iter()
+            .map(|(other, output)| (*other, Some(*output)));
+        let check = async |(fingerprint, output)| match self.result_trail(fingerprint).await {
+            Ok(trail) => trail
+                .and_then(|trail| find_bar(&trail, output))
+                .map_or(Ok(()), Err),
+            // A token that may only write could always store.
+            Err(error) if error.error_code() == Some(ErrorCode::PermissionDenied) => Ok(()),
+            Err(error) => Err(error),
+        };
+        try_join_all(guards.chain(aliases).map(check))
+            .await
+            .map(drop)
+    }
+
+    async fn send_set(&self, set: &PreparedSet, wait: Wait) -> Result<Attested, Error> {
+        let inner = &*self.inner;
+        let send = |channel: NodeChannel, id: RequestId| {
+            let message = wire::SetRequest {
+                item: Some(set_item(&set.item, id)),
+                wait_for: acknowledgement(wait.stage),
+                known_size: channel.known_size(),
+            };
+            async move { channel.cache().set(channel.request(message)).await }
+        };
+
+        let verify = |channel: NodeChannel, request_id: RequestId, response: wire::SetResponse| async move {
+            let checkpoint = inner
+                .verify_checkpoint(&channel, response.checkpoint.as_ref())
+                .await?;
+            let result = response.result.ok_or(Unproven::Missing("a result"))?;
+            inner.observe_time(result.recorded.as_ref());
+            let context = inner.request_context(&set.subject, request_id);
+            change::verify_set(&context, &set.item, &result, checkpoint.as_ref())
+        };
+
+        let call = inner.call(CallKind::Change, wait.deadline, send, verify);
+        self.with_seal(call.await?.value, wait).await
+    }
+
+    /// Sends outputs until each is written or has failed.
+    async fn store_chunk(
+        &self,
+        sets: &mut [PreparedSet],
+        wait: Wait,
+    ) -> Vec<Result<Attested, Error>> {
+        let unsettled = Error::Unavailable {
+            last: "other writers keep changing the result".to_owned(),
+        };
+        let mut outcomes = vec![Err(unsettled); sets.len()];
+
+        let bars = join_all(sets.iter().map(|set| self.check_bars(set))).await;
+        let mut pending = Vec::new();
+        for ((set, outcome), bar) in sets.iter_mut().zip(&mut outcomes).zip(bars) {
+            match bar {
+                Ok(()) => pending.push((set, outcome)),
+                Err(error) => *outcome = Err(error),
+            }
+        }
+
+        for _ in 0..ROUNDS_MAX {
+            let sent: Vec<_> = pending.iter().map(|(set, _)| &**set).collect();
+            let results = self.send_sets(&sent, wait).await;
+
+            let mut again = Vec::new();
+            for ((set, outcome), result) in pending.into_iter().zip(results) {
+                match result {
+                    Ok(Stored::Written(written)) => *outcome = self.with_seal(*written, wait).await,
+                    Ok(Stored::Alias(found)) => match set.follow(&self.inner, &found) {
+                        Ok(()) => again.push((set, outcome)),
+                        Err(error) => *outcome = Err(error),
+                    },
+                    Err(error @ Error::Conflict { .. }) if set.item.is_refresh => {
+                        *outcome = Err(error);
+                        again.push((set, outcome));
+                    }
+                    Err(error) => *outcome = Err(error),
+                }
+            }
+            pending = again;
+        }
+        outcomes
+    }
+
+    async fn send_sets(&self, sets: &[&PreparedSet], wait: Wait) -> Vec<Result<Stored, Error>> {
+        let inner = &*self.inner;
+        let is_conditional = sets.iter().any(|set| set.is_conditional());
+        let send = |channel: NodeChannel, round: Round| {
+            let to_wire = |(index, id): &(usize, RequestId)| Some(sets.get(*index)?.to_wire(*id));
+            let message = wire::StoreRequest {
+                items: round.iter().filter_map(to_wire).collect(),
+                wait_for: acknowledgement(wait.stage),
+                known_size: channel.known_size(),
+            };
+            async move {
+                if is_conditional {
+                    channel.results().store(channel.request(message)).await
+                } else {
+                    batch_set(&channel, message).await
+                }
+            }
+        };
+
+        let verify = |channel: NodeChannel, round: Round, response: wire::StoreResponse| async move {
+            let checkpoint = inner
+                .verify_checkpoint(&channel, response.checkpoint.as_ref())
+                .await?;
+            check_result_count(&round, response.results.len())?;
+
+            let mut outcomes = Vec::new();
+            for ((index, request_id), result) in round.into_iter().zip(response.results) {
+                let Some(set) = sets.get(index) else {
+                    continue;
+                };
+                let result = match result.outcome.ok_or(Unproven::Missing("an outcome"))? {
+                    Outcome::Set(result) => result,
+                    Outcome::Alias(found) => {
+                        outcomes.push(ItemOutcome::Done(Ok(Stored::Alias(found))));
+                        continue;
+                    }
+                };
+                if let Some(wire::set_result::Outcome::Error(error)) = result.outcome {
+                    outcomes.push(ItemOutcome::NotAdmitted(error));
+                    continue;
+                }
+
+                inner.observe_time(result.recorded.as_ref());
+                let context = inner.request_context(&set.subject, request_id);
+                let written = change::verify_set(&context, &set.item, &result, checkpoint.as_ref());
+                let stored = written.map(|written| Stored::Written(Box::new(written)));
+                outcomes.push(to_item_outcome(stored)?);
+            }
+            Ok(outcomes)
+        };
+
+        inner
+            .batch(CallKind::Change, wait.deadline, sets.len(), send, verify)
+            .await
+    }
+
+    /// Adds the entry's proof, if the caller asked for it and the seal arrives before the deadline.
+    async fn with_seal(&self, attested: Attested, wait: Wait) -> Result<Attested, Error> {
+        let recorded = self
+            .inner
+            .wait_for_seal(attested.recorded, wait.stage, wait.deadline);
+        Ok(Attested {
+            recorded: recorded.await?,
+            ..attested
+        })
+    }
+}
+
+/// Returns the refusal for an output that a lifecycle bars, or without one for any output.
+fn find_bar(trail: &AuditTrail, output: Option<[u8; 32]>) -> Option<Error> {
+    let event = match output {
+        None => trail.standing_revocation()?,
+        Some(output) => {
+            let is_erasure = |event: &&TrailEntry| matches!(&event.entry.body, Body::Erase(erase) if erase.digest == output);
+            if let Some(erasure) = trail.entries.iter().find(is_erasure) {
+                return Some(barred(erasure.entry.seq, "output_erased"));
+            }
+            latest_change(trail, output)?
+        }
+    };
+
+    let is_bar = matches!(&event.entry.body, Body::Revoke(body) if body.reason != REFRESH_REASON);
+    is_bar.then(|| barred(event.entry.seq, "output_revoked"))
+}
+
+/// Sends items without conditions by the call that nodes of every version have.
+async fn batch_set(
+    channel: &NodeChannel,
+    request: wire::StoreRequest,
+) -> Result<tonic::Response<wire::StoreResponse>, tonic::Status> {
+    let items = request.items.into_iter().filter_map(|item| item.item);
+    let request = channel.request(wire::BatchSetRequest {
+        items: items.collect(),
+        wait_for: request.wait_for,
+        known_size: request.known_size,
+    });
+
+    let to_result = |result| wire::StoreResult {
+        outcome: Some(Outcome::Set(result)),
+    };
+    let response = channel.cache().batch_set(request).await?;
+    Ok(response.map(|response| wire::StoreResponse {
+        results: response.results.into_iter().map(to_result).collect(),
+        checkpoint: response.checkpoint,
+    }))
+}
+
+/// Returns how many of the first outputs fit into one call, which is at least one.
+fn chunk_len(sets: &[PreparedSet]) -> usize {
+    let mut bytes = 0;
+    let fits = |set: &&PreparedSet| {
+        bytes += set.item.output.len() + set.alias_count() * ALIAS_BYTES;
+        bytes <= BYTES_MAX
+    };
+    sets.iter().take(ITEMS_MAX).take_while(fits).count().max(1)
+}
+
+/// Names a rejected field as the response to a single set does.
+fn as_single(mut error: Error) -> Error {
+    if let Error::Rejected { message, field, .. } = &mut error {
+        for text in field.iter_mut().chain([message]) {
+            *text = text.replace("items[0].", "item.");
+        }
+    }
+    error
+}
