@@ -2,7 +2,6 @@
 
 mod erasures;
 mod scope;
-mod single_flight;
 mod versions;
 
 use std::time::Duration;
@@ -10,20 +9,17 @@ use std::time::Duration;
 use axum::http::HeaderValue;
 use bytes::Bytes;
 use candor_client::{
-    Attested, ChangeOptions, Client, Error, ErrorCode, Fields, FieldsWithParameters,
-    FingerprintFields, GetOptions, Lookup, Provenance, SemanticFields, SetOptions, WaitFor,
-    WaitingRecord,
+    Attested, ChangeOptions, Client, Error, Fields, FieldsWithParameters, FingerprintFields,
+    Flight, Flights, GATEWAY_REASON, GetOptions, Lookup, Provenance, SemanticFields, SetItem,
+    SetOptions, WaitFor, WaitingRecord,
 };
-use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::{Body, Metadata, MissReason, Model, SemanticMatch, Subject};
+use candor_ledger::entry::{Metadata, MissReason, Model, SemanticMatch};
 use candor_ledger::fingerprint::{self, FieldError, Fingerprint};
 use candor_ledger::time::Micros;
-use candor_records::privacy::encode_name;
 use tokio::sync::Semaphore;
 
 use erasures::Erasures;
-pub(crate) use scope::scope;
-use single_flight::{Leader, SingleFlight};
+pub(crate) use scope::{Target, scope};
 use versions::Versions;
 
 use crate::config::RouteSettings;
@@ -43,9 +39,6 @@ const STORE_OVERHEAD_KIB: usize = 32;
 /// The number of superseded generations of a version that one store steps over.
 const MAX_GENERATION_STEPS: usize = 4;
 
-/// The reason of the gateway's own revocations, which only make room for a new response.
-const REFRESH_REASON: &str = "a caller asked for a fresh answer";
-
 /// A cached response, byte for byte as it was stored.
 pub(crate) struct CachedResponse {
     pub(crate) media_type: HeaderValue,
@@ -54,7 +47,7 @@ pub(crate) struct CachedResponse {
 }
 
 impl CachedResponse {
-    fn from_lookup(lookup: Lookup) -> Option<Self> {
+    pub(crate) fn from_lookup(lookup: Lookup) -> Option<Self> {
         let Lookup::Hit(hit) = lookup else {
             return None;
         };
@@ -76,6 +69,7 @@ pub(crate) enum CacheLookup {
 }
 
 /// The key under which a call's own response is cached.
+#[derive(Clone)]
 pub(crate) enum CacheKey {
     Exact(FieldsWithParameters),
     /// A key with the pattern `semantic`, so that similar prompts can read the response too.
@@ -110,17 +104,44 @@ fn as_own_canonical(key: &FieldsWithParameters) -> SemanticFields {
     key.clone().semantic(&key.fields.prompt_hash, "1")
 }
 
+/// What a call asks of the cache.
+pub(crate) struct CacheRequest {
+    pub(crate) key: CacheKey,
+    /// The key that releases up to 0.4.0 gave the call, if that is another. Its revocation holds.
+    pub(crate) former_key: Option<CacheKey>,
+    /// The age in seconds above which a cached response is replaced.
+    pub(crate) max_age: Option<u64>,
+    pub(crate) is_stream: bool,
+}
+
 /// The cache key of a call, with the state needed to store its response.
 pub(crate) struct CacheSlot {
-    key: CacheKey,
+    request: CacheRequest,
     /// The key by which identical calls are coalesced.
-    flight: Fingerprint,
-    /// Identical calls wait until this guard is dropped.
-    leader: Option<Leader>,
+    flight_key: Fingerprint,
+    /// If this call leads, identical ones wait until it is dropped.
+    flight: Option<Flight>,
     /// True if the new response replaces the cached one.
     is_refresh: bool,
-    /// The model version under which the lookup missed, and why.
-    miss: Option<(String, MissReason)>,
+    /// True if the lookup found the key's last response revoked.
+    pub(crate) is_revoked: bool,
+}
+
+impl CacheSlot {
+    fn set_version(&mut self, version: &str) {
+        let request = &mut self.request;
+        for key in request.former_key.iter_mut().chain([&mut request.key]) {
+            version.clone_into(&mut key.fields_mut().model_version);
+        }
+    }
+
+    fn model(&self) -> Model {
+        let (CacheKey::Exact(key) | CacheKey::Canonical(key)) = &self.request.key;
+        Model {
+            name: key.fields.model_name.clone(),
+            version: key.fields.model_version.clone(),
+        }
+    }
 }
 
 /// A response to store in the cache.
@@ -140,7 +161,7 @@ pub(crate) struct NewResponse {
 pub(crate) struct Cache {
     client: Client,
     erasures: Erasures,
-    in_flight: SingleFlight,
+    flights: Flights,
     versions: Versions,
     store_budget: Semaphore,
 }
@@ -150,50 +171,47 @@ impl Cache {
         Self {
             erasures: Erasures::new(client.clone()),
             client,
-            in_flight: SingleFlight::default(),
+            flights: Flights::default(),
             versions: Versions::default(),
             store_budget: Semaphore::new(STORE_BUDGET_KIB),
         }
     }
 
-    /// Returns the cached response if one is verified and no older than `max_age`, or else the slot
-    /// in which to store a new one.
+    /// Returns the cached response if one is verified and young enough, or else the slot in which to
+    /// store a new one.
     ///
     /// Of several identical calls that miss, the first gets its slot at once. The others wait for
-    /// its response to be stored, and then look again.
+    /// its response to be stored, and then look again. A stream waits only for a store that has
+    /// begun, because its caller expects the first words long before the last.
     pub(crate) async fn look_up(
         &self,
         route: &RouteSettings,
-        key: CacheKey,
-        max_age: Option<u64>,
+        request: CacheRequest,
     ) -> Result<CacheLookup, Error> {
         // Computed before the version is filled in, which the first call may be about to learn.
-        let flight = self.client.fingerprint(&key)?;
-        let mut slot = CacheSlot {
-            key,
-            flight,
-            leader: None,
+        let flight_key = self.client.fingerprint(&request.key)?;
+        let max_age = request.max_age;
+        let mut slot = Box::new(CacheSlot {
+            request,
+            flight_key,
+            flight: None,
             is_refresh: max_age == Some(0),
-            miss: None,
-        };
+            is_revoked: false,
+        });
         if slot.is_refresh {
-            return Ok(CacheLookup::Miss(Box::new(slot)));
+            return Ok(CacheLookup::Miss(slot));
         }
 
-        let mut has_waited = self.in_flight.wait(flight).await;
+        let mut flight = self.flights.join(&self.client, flight_key, 1);
         loop {
-            let key = slot.key.fields_mut();
-            if let Some(version) = self.version(route, &key.model_name) {
-                key.model_version = version;
+            flight.wait().await;
+            if let Some(version) = self.version(route, &slot.model().name) {
+                slot.set_version(&version);
             }
 
-            let version = key.model_version.clone();
-            let lookup = self.read(route, &slot.key).await?;
-            slot.miss = match &lookup {
-                Lookup::Miss(miss) => Some((version, miss.reason.clone())),
-                Lookup::Hit(_) => None,
-            };
-
+            let lookup = self.read(route, &slot.request.key).await?;
+            slot.is_revoked =
+                matches!(&lookup, Lookup::Miss(miss) if miss.reason == MissReason::Revoked);
             match CachedResponse::from_lookup(lookup) {
                 Some(cached) if max_age.is_none_or(|limit| age(&cached.provenance) <= limit) => {
                     return Ok(CacheLookup::Hit(Box::new(cached)));
@@ -201,14 +219,50 @@ impl Cache {
                 stale => slot.is_refresh = stale.is_some(),
             }
 
-            slot.leader = self.in_flight.lead(flight);
-            // Wait only once: calls whose responses cannot be cached would run one after another.
-            if slot.leader.is_some() || has_waited {
-                return Ok(CacheLookup::Miss(Box::new(slot)));
+            // Nobody should wait for a response that will not be stored.
+            if slot.request.is_stream || slot.is_revoked {
+                return Ok(CacheLookup::Miss(slot));
             }
-            self.in_flight.wait(flight).await;
-            has_waited = true;
+            if flight.take_turn() {
+                slot.flight = Some(flight);
+                return Ok(CacheLookup::Miss(slot));
+            }
         }
+    }
+
+    /// Makes identical calls wait until the slot's response is stored, unless they wait for another.
+    pub(crate) fn begin_store(&self, slot: &mut CacheSlot) {
+        let flight = slot
+            .flight
+            .get_or_insert_with(|| self.flights.join(&self.client, slot.flight_key, 0));
+        flight.take_turn();
+    }
+
+    /// Returns the fingerprint under which a response that reports `observed` is to be stored.
+    pub(crate) fn fingerprint(
+        &self,
+        route: &RouteSettings,
+        slot: &mut CacheSlot,
+        observed: Option<&str>,
+    ) -> Option<Fingerprint> {
+        self.use_reported_version(route, slot, observed);
+        self.client.fingerprint(&slot.request.key).ok()
+    }
+
+    /// Puts the reported version into the key and returns it, unless the route pins one.
+    fn use_reported_version<'o>(
+        &self,
+        route: &RouteSettings,
+        slot: &mut CacheSlot,
+        observed: Option<&'o str>,
+    ) -> Option<&'o str> {
+        if route.model_version.is_some() {
+            return None;
+        }
+
+        let observed = observed?;
+        slot.set_version(&self.versions.name(&slot.model().name, observed));
+        Some(observed)
     }
 
     /// Returns the version under which the route's responses from `model` are cached, if it is known.
@@ -218,17 +272,7 @@ impl Cache {
     }
 
     /// Reads the cached response of any age, without waiting for identical calls.
-    pub(crate) async fn get(
-        &self,
-        route: &RouteSettings,
-        fields: &(impl Fields + Sync),
-    ) -> Result<Option<CachedResponse>, Error> {
-        self.read(route, fields)
-            .await
-            .map(CachedResponse::from_lookup)
-    }
-
-    async fn read(
+    pub(crate) async fn read(
         &self,
         route: &RouteSettings,
         fields: &(impl Fields + Sync),
@@ -255,11 +299,6 @@ impl Cache {
             return Ok(None);
         };
 
-        // A refresh leaves the key empty for a moment, in which an identical call must not fill it.
-        if slot.is_refresh && slot.leader.is_none() {
-            slot.leader = self.in_flight.lead(slot.flight);
-        }
-
         if self
             .erasures
             .cover(&response.owner, response.occurred)
@@ -268,75 +307,38 @@ impl Cache {
             return Ok(None);
         }
 
-        let observed = if route.model_version.is_none() {
-            response.observed.as_deref()
-        } else {
-            None
-        };
+        // The ledger refuses a retired version, so each refusal moves on to its next generation.
+        for _ in 0..MAX_GENERATION_STEPS {
+            let observed = response.observed.as_deref();
+            let observed = self.use_reported_version(route, &mut slot, observed);
+            let model = slot.model();
 
-        // The ledger refuses a superseded version, so each refusal moves on to its next generation.
-        let mut steps = 1;
-        loop {
-            let key = slot.key.fields_mut();
-            if let Some(observed) = observed {
-                key.model_version = self.versions.name(&key.model_name, observed);
-            }
-
-            let model = key.model_name.clone();
-            let version = key.model_version.clone();
-            if self.is_revoked(&slot, &version).await? {
-                return Ok(None);
-            }
-
-            let result = self.write(route, &slot, &response).await;
-            let observed = match observed {
-                Some(observed) if is_refused(&result, "model_superseded") => observed,
-                _ => return Ok(result?.map(|written| (written, version))),
+            let reason = match self.write(route, &slot, &response).await {
+                Ok(written) => return Ok(Some((written, model.version))),
+                // The first response stays: the model is less deterministic than the caller assumed.
+                Err(Error::Conflict { .. }) => break,
+                Err(Error::Refused { reason, .. }) => reason,
+                Err(error) => return Err(error),
             };
 
-            self.versions.retire(&model, observed, &version);
-            if steps == MAX_GENERATION_STEPS {
-                return result.map(|_| None);
+            match observed {
+                Some(observed)
+                    if reason == "model_superseded" && self.may_resume(&model).await? =>
+                {
+                    self.versions.retire(&model.name, observed, &model.version);
+                }
+                _ => break,
             }
-            steps += 1;
         }
+        Ok(None)
     }
 
-    /// Returns whether the key's last response is revoked. The ledger refuses only the same bytes
-    /// again, but a provider repeats its text under a new ID.
-    async fn is_revoked(&self, slot: &CacheSlot, version: &str) -> Result<bool, Error> {
-        // An erasure may have followed a revocation.
-        if let Some((looked_up, reason)) = &slot.miss
-            && looked_up == version
-            && *reason != MissReason::Erased
-        {
-            return Ok(*reason == MissReason::Revoked);
-        }
-
-        let subject = Subject::Fingerprint(self.client.fingerprint(&slot.key)?).to_string();
-        let trail = match self.client.auditlog(&subject).await {
-            Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {
-                return Ok(false);
-            }
-            trail => trail?,
-        };
-        for recorded in trail.entries.iter().rev() {
-            match &recorded.entry.body {
-                Body::Revoke(revocation) => return Ok(revocation.reason != REFRESH_REASON),
-                Body::Reinstate(_) | Body::Write(_) => break,
-                _ => {}
-            }
-        }
-        Ok(false)
-    }
-
-    /// Writes a response under the slot's key. Returns `None` if an earlier response stays there.
     async fn write(
         &self,
         route: &RouteSettings,
         slot: &CacheSlot,
         response: &NewResponse,
-    ) -> Result<Option<Attested>, Error> {
+    ) -> Result<Attested, Error> {
         let options = SetOptions {
             media_type: Some(response.media_type.clone()),
             told: response.metadata.clone(),
@@ -344,35 +346,23 @@ impl Cache {
             wait_for: Some(WaitFor::Committed),
             timeout: Some(STORE_TIMEOUT),
         };
-        let set = || {
-            self.client
-                .set(&slot.key, &response.value, route.ttl(), options.clone())
-        };
 
-        match set().await {
-            Err(Error::Conflict { held, .. }) if slot.is_refresh => {
-                self.revoke(self.client.fingerprint(&slot.key)?, &held)
-                    .await?;
-                set().await.map(Some)
-            }
-            // On a conflict the first response stays: the model is less deterministic than the
-            // caller assumed.
-            Err(Error::Conflict { .. }) => Ok(None),
-            result => result.map(Some),
+        let request = &slot.request;
+        let mut item = SetItem::new(&request.key, &response.value, route.ttl())?
+            .with_options(options)
+            .with_refresh(slot.is_refresh);
+        for key in request.former_key.iter().chain([&request.key]) {
+            item = item.unless_revoked(key)?;
         }
+        self.client.store(item).await
     }
 
-    /// Revokes the cached response so that a fresh one can be stored.
-    async fn revoke(&self, fingerprint: Fingerprint, value_digest: &str) -> Result<(), Error> {
-        let Ok(value_digest) = TaggedDigest::parse(value_digest) else {
-            return Ok(());
-        };
-
-        let options = ChangeOptions::default();
-        self.client
-            .revoke(fingerprint, value_digest.bytes, REFRESH_REASON, options)
-            .await?;
-        Ok(())
+    /// Returns whether a gateway has retired the version. What a person has retired stays so.
+    async fn may_resume(&self, model: &Model) -> Result<bool, Error> {
+        let changes = self.client.model_changes(model).await?;
+        Ok(changes
+            .last()
+            .is_some_and(|last| last.reason == GATEWAY_REASON))
     }
 
     /// Makes later lookups use the version that the provider reported for `model`. Returns the
@@ -397,29 +387,25 @@ impl Cache {
         observed: &str,
     ) -> Result<(), Error> {
         let model_at = |version: &str| Model {
-            name: encode_name(model),
-            version: encode_name(version),
+            name: model.to_owned(),
+            version: version.to_owned(),
         };
         let from = model_at(previous);
         let to = model_at(&self.versions.name(model, observed));
 
-        let reason = "the provider answers with another version";
-        let result = self
+        let options = ChangeOptions::default();
+        let retirement = self
             .client
-            .supersede_model(&from, &to, reason, ChangeOptions::default())
-            .await
-            .map(drop);
-
-        if result.is_ok() || is_refused(&result, "superseded") {
-            self.versions.retire(model, previous, previous);
-            return Ok(());
+            .supersede_model(&from, &to, GATEWAY_REASON, options);
+        match retirement.await {
+            Ok(_) => self.versions.retire(model, previous, previous),
+            // It is retired already, or a person has retired the version that the provider is back
+            // at. The next store of either finds out which.
+            Err(Error::Refused { .. }) => {}
+            Err(error) => return Err(error),
         }
-        result
+        Ok(())
     }
-}
-
-fn is_refused<T>(result: &Result<T, Error>, code: &str) -> bool {
-    matches!(result, Err(Error::Refused { reason, .. }) if reason == code)
 }
 
 /// Returns the age of a cached response in seconds.

@@ -3,9 +3,9 @@
 use axum::http::HeaderName;
 use axum::http::request::Parts;
 
-use crate::config::CacheScope;
+use crate::config::{CacheScope, CacheSessions};
 use crate::credentials::{parameter_credential, parameters};
-use crate::providers::CREDENTIAL_HEADERS;
+use crate::providers::{CREDENTIAL_HEADERS, is_label_header};
 use crate::route::ActiveRoute;
 use crate::trace::CallerKey;
 
@@ -70,14 +70,58 @@ const PROXY_HEADERS: [&str; 5] = [
     "x-real-ip",
 ];
 
+/// The methods by which Google's APIs stream, each with its plain form.
+const STREAMING_METHODS: [(&str, &str); 2] = [
+    (":streamGenerateContent", ":generateContent"),
+    (":streamRawPredict", ":rawPredict"),
+];
+
+/// The path and the query of a request, without credentials.
+#[derive(PartialEq)]
+pub(crate) struct Target<'r> {
+    pub(crate) path: String,
+    query: Vec<&'r str>,
+}
+
+impl<'r> Target<'r> {
+    pub(crate) fn new(path: &str, request: &'r Parts) -> Self {
+        let mut query: Vec<_> = parameters(&request.uri).collect();
+        query.retain(|pair| parameter_credential(pair).is_none());
+        // The sort is stable, because the order of one name's values can matter.
+        query.sort_by_key(|pair| pair.split('=').next());
+
+        let path = path.to_owned();
+        Self { path, query }
+    }
+
+    /// Returns the target of the same request without a stream. The keys of both then differ only
+    /// in their form, so that a revocation finds the other.
+    pub(crate) fn without_stream(&self) -> Self {
+        let mut path = self.path.clone();
+        for (streaming, plain) in STREAMING_METHODS {
+            if let Some(model) = self.path.strip_suffix(streaming) {
+                path = format!("{model}{plain}");
+            }
+        }
+
+        let mut query = self.query.clone();
+        if path.ends_with(":generateContent") {
+            query.retain(|pair| *pair != "alt=sse");
+        }
+        Self { path, query }
+    }
+}
+
 /// Encodes the route, the caller, the path, the query and the headers. Calls share a cached
 /// response only if these bytes are equal. They include secrets: use only their digest.
 pub(crate) fn scope(
     route: &ActiveRoute,
     caller: &CallerKey,
-    path: &str,
+    target: &Target<'_>,
     request: &Parts,
+    sessions: CacheSessions,
 ) -> Vec<u8> {
+    let path = target.path.as_str();
     let settings = &route.settings;
     let mut bytes = Vec::with_capacity(256);
     // Length prefixes keep different sequences of parts from encoding to the same bytes.
@@ -97,16 +141,15 @@ pub(crate) fn scope(
         add(":caller", caller);
     }
 
-    let mut query: Vec<_> = parameters(&request.uri).collect();
-    query.retain(|pair| parameter_credential(pair).is_none());
-    // Both sorts are stable, because the order of one name's values can matter.
-    query.sort_by_key(|pair| pair.split('=').next());
-    for pair in query {
+    for pair in &target.query {
         add(":query", pair.as_bytes());
     }
 
     let mut headers: Vec<_> = request.headers.iter().collect();
     headers.retain(|(name, _)| !is_ignored(name, &settings.cache_ignore_headers));
+    if sessions == CacheSessions::Shared {
+        headers.retain(|(name, _)| !is_label_header(name.as_str()));
+    }
     headers.sort_by_key(|(name, _)| name.as_str());
     for (name, value) in headers {
         add(name.as_str(), value.as_bytes());

@@ -1,7 +1,7 @@
 //! Tracks which version a provider serves under a model's name.
 //!
-//! A new version supersedes the previous one in the ledger, for ever. If the provider then returns
-//! to it, its responses are cached under a new *generation* of the version, such as `v1+2`.
+//! A new version supersedes the previous one in the ledger. If the provider then returns to it,
+//! its responses are cached under a new *generation* of the version, such as `v1+2`.
 
 use std::collections::HashMap;
 
@@ -10,9 +10,6 @@ use parking_lot::Mutex;
 /// The number of models, and of generations, at which the tables start again. Forgetting costs one
 /// miss for each model.
 const CAPACITY: usize = 10_000;
-
-/// The longest version that leaves room for a generation in a ledger name.
-const VERSION_LEN_MAX: usize = 190;
 
 #[derive(Default)]
 pub(super) struct Versions(Mutex<VersionTables>);
@@ -66,10 +63,8 @@ impl Versions {
 
 impl VersionTables {
     fn name(&self, model: &str, version: &str) -> String {
-        match self.generations.get(&key(model, version)) {
-            Some(generation) => format!("{version:.VERSION_LEN_MAX$}+{generation}"),
-            None => version.to_owned(),
-        }
+        let number = self.generations.get(&key(model, version));
+        candor_client::generation(version, number.copied().unwrap_or(1))
     }
 }
 

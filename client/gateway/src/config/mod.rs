@@ -15,6 +15,7 @@ mod semantic;
 
 pub use mcp::McpSettings;
 pub use released::{Config, Route};
+pub(crate) use route::CacheSessions;
 pub use route::{CacheMode, CacheScope, Cloud, Recording, RouteSettings};
 pub use semantic::{SemanticMode, SemanticSettings};
 
@@ -58,6 +59,8 @@ pub struct Settings {
     /// Whether to reject requests whose `Host` is not loopback, unless callers are authenticated.
     #[serde(default)]
     pub(crate) check_host: bool,
+    /// Whether sessions share cached responses, on routes without a setting of their own.
+    cache_sessions: Option<CacheSessions>,
     /// The server certificate. Without one, the gateway speaks plain HTTP.
     pub tls: Option<TlsSettings>,
     /// The actors that may use the gateway. Without this table, callers are not authenticated.
@@ -148,6 +151,20 @@ impl Settings {
     /// Creates a default configuration with a single route.
     pub fn for_upstream(upstream: String, cache: CacheMode) -> Self {
         Config::for_upstream(upstream, cache).into()
+    }
+
+    /// Lets sessions share a route's cached responses, unless a setting says otherwise.
+    #[doc(hidden)]
+    pub fn share_sessions(&mut self, route: &str) {
+        let sessions = self.cache_sessions.unwrap_or(CacheSessions::Shared);
+        for route in self.routes.iter_mut().filter(|other| other.name == route) {
+            route.cache_sessions.get_or_insert(sessions);
+        }
+    }
+
+    pub(crate) fn cache_sessions(&self, route: &RouteSettings) -> CacheSessions {
+        let setting = route.cache_sessions.or(self.cache_sessions);
+        setting.unwrap_or(CacheSessions::Separate)
     }
 
     /// Checks the listening address, the limits and the routes.

@@ -36,6 +36,8 @@ pub struct RouteSettings {
     /// The callers that share cached responses.
     #[serde(default)]
     pub cache_scope: CacheScope,
+    /// Whether sessions share cached responses, in place of the gateway's setting.
+    pub(crate) cache_sessions: Option<CacheSessions>,
     /// More request headers that cannot change a response, and so stay out of the cache key.
     #[serde(default)]
     pub cache_ignore_headers: Vec<String>,
@@ -109,6 +111,16 @@ pub enum CacheScope {
     Credential,
     /// All callers.
     Route,
+}
+
+/// Whether calls that differ only in their session or trace ID share cached responses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum CacheSessions {
+    /// The IDs are part of the cache key, as an upstream that remembers sessions needs.
+    Separate,
+    /// The IDs only label a call.
+    Shared,
 }
 
 /// The policy for calls that cannot be recorded immediately.

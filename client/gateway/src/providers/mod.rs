@@ -40,5 +40,6 @@ pub(crate) use output_schema::is_validation_result;
 pub(crate) use repeatable::CACHE_OFF;
 pub(crate) use request::ParsedRequest;
 pub(crate) use response::{CONTENT_FILTER, Ending, ParsedResponse, is_refusal};
+pub(crate) use session::is_label_header;
 pub(crate) use stream::{Frame, StreamParser};
 pub(crate) use tools::{ToolResult, arguments_digest};

@@ -1,6 +1,7 @@
 //! The interface that each provider's module implements.
 
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+pub(super) use candor_client::forms::ResponseFormat;
 use serde_json::Value;
 
 use super::endpoint::{Endpoint, Operation};
@@ -72,31 +73,6 @@ impl RequestFacts {
         Self {
             bypass_reason: Some(NOT_UNDERSTOOD),
             ..Self::default()
-        }
-    }
-}
-
-/// The response format that the caller requested.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum ResponseFormat {
-    #[default]
-    Json,
-    JsonArray,
-    JsonLines,
-    Sse,
-    /// Server-sent events, with an extra event for the token counts.
-    SseWithUsage,
-}
-
-impl ResponseFormat {
-    /// Returns the name used in cache keys.
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Json => "json",
-            Self::JsonArray => "json-array",
-            Self::JsonLines => "ndjson",
-            Self::Sse => "sse",
-            Self::SseWithUsage => "sse-with-usage",
         }
     }
 }

@@ -2,7 +2,8 @@
 
 use axum::http::{HeaderMap, header};
 use bytes::Bytes;
-use candor_client::FieldsWithParameters;
+use candor_client::confirm::Layout;
+use candor_client::{FieldsWithParameters, forms};
 use candor_ledger::fingerprint::FieldError;
 use candor_records::wire::multipart;
 use percent_encoding::percent_decode_str;
@@ -45,22 +46,11 @@ pub(crate) struct ParsedRequest {
     /// The maximum age of a cached response, in seconds. Zero forces a fresh response, which may
     /// then be cached.
     pub(crate) max_age: Option<u64>,
-    path: String,
     format: ResponseFormat,
     accepts_usage_option: bool,
     layout: Layout,
     /// The parts of the body that the cache key must take as they are written.
     verbatim: Vec<u8>,
-}
-
-/// The relation of a body to the layout that [`FieldsWithParameters::of_request`] reads.
-#[derive(Clone, Copy, Debug)]
-enum Layout {
-    Standard,
-    /// Only the path names the model.
-    WithoutModel,
-    /// The prompt has another name.
-    Foreign,
 }
 
 impl ParsedRequest {
@@ -135,10 +125,9 @@ impl ParsedRequest {
             },
             bypass_reason,
             max_age: control.max_age,
-            path: path.to_owned(),
             format: facts.format,
             accepts_usage_option: facts.accepts_usage_option,
-            layout: Layout::detect(&body),
+            layout: detect_layout(&body),
         }
     }
 
@@ -152,34 +141,31 @@ impl ParsedRequest {
         usage_option::add(body).map(Bytes::from)
     }
 
-    /// Builds the cache key from the path and from every part of the body that can change the
+    /// Returns whether the caller asked for a stream.
+    pub(crate) fn is_stream(&self) -> bool {
+        self.format != ResponseFormat::Json
+    }
+
+    /// Builds the cache key from a path and from every part of the body that can change the
     /// response.
     pub(crate) fn cache_fields(
         &self,
+        path: &str,
         body: &[u8],
         version: &str,
         hardware: &str,
     ) -> Result<FieldsWithParameters, FieldError> {
-        let parse = |body: &[u8]| FieldsWithParameters::of_request(body, version, hardware);
-
-        // The SDK reads only the standard layout, so the others are wrapped to look like it.
-        let mut fields = match (self.layout, body.trim_ascii_start()) {
-            (Layout::Standard, _) => parse(body),
-            (Layout::WithoutModel, [b'{', members @ ..]) => {
-                parse(&[br#"{"model":"","#, members].concat())
-            }
-            _ => parse(&[br#"{"model":"","input":"#, body, b"}"].concat()),
-        }?;
+        let mut fields = self.layout.read(body, version, hardware)?;
 
         let model = self.model.clone().unwrap_or_default();
         let model_in_body = std::mem::replace(&mut fields.fields.model_name, model);
         fields.parameters = fields
             .parameters
             .with("candor_api", self.api.name())
-            .with("candor_form", self.format.name())
+            .with(forms::PARAMETER, self.format.name())
             .with_digest_of(
                 "candor_target",
-                format!("{} {model_in_body}", self.path).as_bytes(),
+                format!("{path} {model_in_body}").as_bytes(),
             );
         if !self.verbatim.is_empty() {
             fields.parameters = fields
@@ -208,13 +194,11 @@ impl History {
     }
 }
 
-impl Layout {
-    fn detect(body: &Value) -> Self {
-        match body.first_non_null(&["messages", "input", "prompt"]) {
-            Some(_) if body.at("model").is_string() => Self::Standard,
-            Some(_) if body.get("model").is_none() => Self::WithoutModel,
-            _ => Self::Foreign,
-        }
+fn detect_layout(body: &Value) -> Layout {
+    match body.first_non_null(&["messages", "input", "prompt"]) {
+        Some(_) if body.at("model").is_string() => Layout::Standard,
+        Some(_) if body.get("model").is_none() => Layout::WithoutModel,
+        _ => Layout::Foreign,
     }
 }
 

@@ -20,6 +20,19 @@ const SESSION_HEADERS: [&str; 6] = [
     "x-openwebui-chat-id",
 ];
 
+/// Headers by which tracing tools name a call, or give it a place in a session.
+const TRACE_HEADERS: [&str; 9] = [
+    "helicone-session-id",
+    "helicone-session-name",
+    "helicone-session-path",
+    "langsmith-trace",
+    "uber-trace-id",
+    "x-litellm-call-id",
+    "x-litellm-trace-id",
+    "x-portkey-trace-id",
+    "x-trace-id",
+];
+
 /// Anthropic's SDKs send the parameter `user_profile_id` as the first of these.
 const USER_HEADERS: [&str; 3] = [
     "anthropic-user-profile-id",
@@ -44,6 +57,11 @@ struct ClaudeCodeUser {
     #[serde(default)]
     account_uuid: String,
     session_id: String,
+}
+
+/// Returns whether a header only labels a call with its session or trace.
+pub(crate) fn is_label_header(name: &str) -> bool {
+    SESSION_HEADERS.contains(&name) || TRACE_HEADERS.contains(&name)
 }
 
 /// Returns the ID of the session or conversation that a request names.

@@ -68,6 +68,8 @@ pub(super) struct Call {
     pub(super) caller: Caller,
     /// The deferred pseudonyms of the persons concerned.
     pub(super) persons: Vec<String>,
+    /// Their IDs, if the client's settings keep them.
+    pub(super) person_ids: Vec<String>,
     pub(super) trace: TraceContext,
     pub(super) started: Instant,
     /// The record fields that are known before the provider responds.
@@ -211,6 +213,9 @@ impl Call {
             .iter()
             .map(|person| gateway.client.deferred_pseudonym(person))
             .collect();
+        if !gateway.client.keeps_person_ids() {
+            names.clear();
+        }
 
         let case = ProvisionalCase::new(
             gateway,
@@ -234,6 +239,7 @@ impl Call {
             cache_slot: None,
             attempt: None,
             persons,
+            person_ids: names,
             occurred: now(),
             semantic_role,
             added_usage_option: false,

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use axum::http::{StatusCode, header};
 use candor_journal::oversized::REQUEST_ROLE;
+use candor_ledger::digest::TaggedDigest;
+use candor_records::privacy::PERSON_IDS_ROLE;
 use candor_records::schema::field;
 use serde_json::{Map, Value, json};
 
@@ -14,7 +16,7 @@ use crate::conversation::ClueMaker;
 use crate::followup::{FollowUp, ModelResponse};
 use crate::gateway::Gateway;
 use crate::journal::PendingRecord;
-use crate::proxy::call::{Call, Outcome, SemanticRole, Status};
+use crate::proxy::call::{CacheStatus, Call, Outcome, SemanticRole, Status};
 use crate::proxy::contents::{RawContent, fit};
 use crate::semantic::CallOrigin;
 
@@ -140,10 +142,14 @@ impl Call {
             None
         };
 
-        let write = self
+        let mut write = self
             .cache_slot
             .take()
             .and_then(|slot| Some((slot, self.cacheable_response(&gateway, outcome)?)));
+        if let Some((slot, _)) = &mut write {
+            gateway.cache.begin_store(slot);
+        }
+
         let mut follow_up = text.and_then(|text| {
             self.prepare_follow_up(
                 &gateway,
@@ -260,6 +266,17 @@ impl Call {
         fields.extend(self.outcome_fields(outcome, &gateway.config.prices));
         let mut contents = Vec::new();
 
+        // Whoever asks who received a cached response must also find the call that paid for it.
+        let observed = outcome.parsed.model.as_deref();
+        if let Some(slot) = &mut self.cache_slot
+            && outcome.status == Status::Ok
+            && let Some(key) = gateway
+                .cache
+                .fingerprint(&self.route.settings, slot, observed)
+        {
+            field::FINGERPRINT.write(&mut fields, TaggedDigest::sha3(key.0).to_string());
+        }
+
         if self.stores_contents() {
             // The record has the digest of a vector, which is large, and which nobody reads.
             let is_vector = self.parsed.api.is_embeddings() && outcome.status == Status::Ok;
@@ -277,6 +294,16 @@ impl Call {
                 call = self.number,
                 "the contents of an unreadable request are not stored, because no erasure would find them: send `x-candor-person`"
             );
+        }
+
+        let has_used_cache = matches!(self.cache, CacheStatus::Hit | CacheStatus::Miss);
+        if has_used_cache && !self.person_ids.is_empty() {
+            let ids = candor_journal::content::plain(json!(self.person_ids).to_string().as_bytes());
+            contents.push((
+                PERSON_IDS_ROLE.to_owned(),
+                "application/json".to_owned(),
+                ids,
+            ));
         }
 
         PendingRecord {

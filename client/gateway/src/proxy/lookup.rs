@@ -2,10 +2,14 @@
 
 use std::sync::Arc;
 
-use candor_client::{Error, FieldsWithParameters, HARDWARE_UNDISCLOSED};
+use candor_client::confirm::LABEL_MEMBERS;
+use candor_client::{Error, FieldsWithParameters, HARDWARE_UNDISCLOSED, Lookup};
+use candor_ledger::entry::MissReason;
 
-use crate::cache::{CacheKey, CacheLookup, CachedResponse, UNPINNED, age, scope};
-use crate::config::RouteSettings;
+use crate::cache::{
+    CacheKey, CacheLookup, CacheRequest, CachedResponse, Target, UNPINNED, age, scope,
+};
+use crate::config::{CacheSessions, RouteSettings};
 use crate::gateway::Gateway;
 use crate::proxy::call::{CacheStatus, Call};
 use crate::semantic::{MatchAttempt, Matcher};
@@ -35,7 +39,15 @@ async fn try_look_up(
 ) -> Result<(CacheLookup, Option<MatchAttempt>), Error> {
     let settings = &call.route.settings;
     let max_age = call.parsed.max_age;
-    let fields = exact_key(call)?;
+
+    let sent = Target::new(&call.path, &call.request);
+    let plain = call.parsed.is_stream().then(|| sent.without_stream());
+    let plain = plain.filter(|plain| *plain != sent);
+    let fields = exact_key(gateway, call, plain.as_ref().unwrap_or(&sent))?;
+    let former = match plain {
+        Some(_) => Some(exact_key(gateway, call, &sent)?),
+        None => None,
+    };
 
     let prompt = match &call.route.matcher {
         Some(matcher) => matcher.prompt(
@@ -47,16 +59,28 @@ async fn try_look_up(
         )?,
         None => None,
     };
+    let request = |key, former_key| CacheRequest {
+        key,
+        former_key,
+        max_age,
+        is_stream: call.parsed.is_stream(),
+    };
     let Some((matcher, prompt)) = call.route.matcher.as_ref().zip(prompt) else {
-        let key = CacheKey::Exact(fields);
-        return Ok((gateway.cache.look_up(settings, key, max_age).await?, None));
+        let request = request(CacheKey::Exact(fields), former.map(CacheKey::Exact));
+        return Ok((gateway.cache.look_up(settings, request).await?, None));
     };
 
     // One entry serves both kinds of hit, so that one revocation or erasure ends both.
     let key = CacheKey::Canonical(prompt.fields.clone());
-    let exact = gateway.cache.look_up(settings, key, max_age).await?;
-    if matches!(exact, CacheLookup::Hit(_)) {
-        return Ok((exact, None));
+    let former = former.map(|former| CacheKey::Canonical(matcher.with_settings(former)));
+    let exact = gateway
+        .cache
+        .look_up(settings, request(key, former))
+        .await?;
+    match &exact {
+        // A similar prompt's response may have the very words that were revoked.
+        CacheLookup::Miss(slot) if !slot.is_revoked => {}
+        _ => return Ok((exact, None)),
     }
 
     let version = gateway.cache.version(settings, &fields.fields.model_name);
@@ -84,11 +108,12 @@ async fn read_match(
         return Ok(None);
     };
 
-    let cached = gateway.cache.get(settings, &key).await?;
-    if cached.is_none() {
-        matcher.discard(attempt);
+    let lookup = gateway.cache.read(settings, &key).await?;
+    if let Lookup::Miss(miss) = &lookup {
+        matcher.discard(attempt, miss.reason == MissReason::Revoked);
     }
 
+    let cached = CachedResponse::from_lookup(lookup);
     let cached =
         cached.filter(|cached| max_age.is_none_or(|limit| age(&cached.provenance) <= limit));
     attempt.is_served = cached.is_some();
@@ -96,21 +121,29 @@ async fn read_match(
 }
 
 /// Builds the call's exact cache key.
-fn exact_key(call: &Call) -> Result<FieldsWithParameters, Error> {
+fn exact_key(
+    gateway: &Gateway,
+    call: &Call,
+    target: &Target<'_>,
+) -> Result<FieldsWithParameters, Error> {
     let settings = &call.route.settings;
     let version = settings.model_version.as_deref().unwrap_or(UNPINNED);
     let hardware = settings
         .hardware_class
         .as_deref()
         .unwrap_or(HARDWARE_UNDISCLOSED);
-    let mut fields = call.parsed.cache_fields(&call.body, version, hardware)?;
+    let mut fields = call
+        .parsed
+        .cache_fields(&target.path, &call.body, version, hardware)?;
 
-    let scope = scope(
-        &call.route,
-        &call.caller.credentials,
-        &call.path,
-        &call.request,
-    );
+    let sessions = gateway.config.cache_sessions(settings);
+    if sessions == CacheSessions::Shared {
+        let parameters = &mut fields.parameters;
+        parameters.retain(|name| !LABEL_MEMBERS.contains(&name));
+    }
+
+    let caller = &call.caller.credentials;
+    let scope = scope(&call.route, caller, target, &call.request, sessions);
     fields.parameters = fields.parameters.with_digest_of("candor_scope", &scope);
     if let Some(checksum) = &settings.model_checksum {
         fields.parameters = fields.parameters.with("candor_checksum", checksum.as_str());

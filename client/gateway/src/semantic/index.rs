@@ -178,6 +178,15 @@ impl Index {
             .collect()
     }
 
+    /// Returns the rows whose responses agree with this one's.
+    pub(super) fn group_of(&self, row: &IndexRow) -> Vec<Arc<IndexRow>> {
+        let rows = self.scopes.get(&row.scope).into_iter();
+        let rows = rows.flat_map(HashMap::values);
+        rows.filter(|other| other.group == row.group)
+            .cloned()
+            .collect()
+    }
+
     /// Searches one scope. If the model's version is known, rows of other versions do not count.
     pub(super) fn search(
         &self,

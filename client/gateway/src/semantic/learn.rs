@@ -148,7 +148,8 @@ impl<C: Chat> Learner<'_, C> {
                 .index_mut()
                 .remove(row.scope, row.fingerprint, row.occurred);
             let reason = "a check found that it was a wrong semantic hit";
-            let revocation = self.client.revoke(
+            // The response is right for its own prompt, so the related results stay.
+            let revocation = self.client.revoke_alone(
                 row.fingerprint,
                 row.output,
                 reason,

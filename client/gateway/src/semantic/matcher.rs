@@ -104,16 +104,12 @@ impl Matcher {
             return Ok(None);
         }
 
-        let mut fields = fields.clone();
-        fields.parameters = fields
-            .parameters
-            .with("candor_encoder", settings.encoder())
-            .with("candor_threshold", settings.threshold.to_string());
+        let fields = self.with_settings(fields.clone());
 
         // The scope is the key of the request without its prompt.
         let mut scope = fields.clone();
         let key = &fields.fields;
-        let rest = request.cache_fields(&rest, &key.model_version, &key.hardware_class)?;
+        let rest = request.cache_fields("", &rest, &key.model_version, &key.hardware_class)?;
         scope.fields.prompt_hash = rest.fields.prompt_hash;
         if !settings.across_persons {
             let mut persons: Vec<_> = persons
@@ -132,6 +128,15 @@ impl Matcher {
             scope,
             fields,
         }))
+    }
+
+    /// Adds the encoder and the threshold to a cache key.
+    pub(crate) fn with_settings(&self, mut fields: FieldsWithParameters) -> FieldsWithParameters {
+        fields.parameters = fields
+            .parameters
+            .with("candor_encoder", self.settings.encoder())
+            .with("candor_threshold", self.settings.threshold.to_string());
+        fields
     }
 
     /// Searches for a match. `version` is the model's current version, if it is known.
@@ -236,13 +241,23 @@ impl Matcher {
         self.prompt_count() < self.settings.max_prompts
     }
 
-    /// Drops a match whose response turned out to be revoked, erased or superseded.
-    pub(crate) fn discard(&self, attempt: &mut MatchAttempt) {
-        if let Ok(Neighbour { row, .. }) = &attempt.result {
-            self.index_mut()
-                .remove(row.scope, row.fingerprint, row.occurred);
-            attempt.result = Err("withdrawn");
+    /// Drops a match whose response is no longer served. A revocation takes its whole group, which
+    /// has the same words: the ledger may not have known all members then.
+    pub(crate) fn discard(&self, attempt: &mut MatchAttempt, is_revoked: bool) {
+        let Ok(Neighbour { row, .. }) = &attempt.result else {
+            return;
+        };
+
+        let mut index = self.index_mut();
+        let rows = if is_revoked {
+            index.group_of(row)
+        } else {
+            vec![Arc::clone(row)]
+        };
+        for row in rows {
+            index.remove(row.scope, row.fingerprint, row.occurred);
         }
+        attempt.result = Err("withdrawn");
     }
 
     /// Returns the fields that describe an attempt in its call's record.

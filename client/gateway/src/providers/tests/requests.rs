@@ -254,7 +254,7 @@ fn the_cache_key_covers_the_path_the_format_and_the_body() {
     let key = |target: &str, body: &Value| {
         let parsed = request(target, body);
         let fields = parsed
-            .cache_fields(body.to_string().as_bytes(), "v", "h")
+            .cache_fields(target, body.to_string().as_bytes(), "v", "h")
             .unwrap();
         assert_eq!(Some(&fields.fields.model_name), parsed.model.as_ref());
         fields
@@ -297,7 +297,7 @@ fn the_cache_key_keeps_what_a_model_reads_in_order_and_what_a_provider_echoes() 
         let headers = HeaderMap::new();
         let parsed = ParsedRequest::parse(api(path), path, None, body, &headers, CacheMode::All);
         assert_eq!(parsed.bypass_reason, None, "{members}");
-        parsed.cache_fields(body, "v", "h").unwrap()
+        parsed.cache_fields(path, body, "v", "h").unwrap()
     };
     let schema = r#""messages": [], "response_format": {"properties": @}"#;
     let tool = r#""messages": [{"role": "a", "content": [{"type": "tool_use", "input": @}]}]"#;
