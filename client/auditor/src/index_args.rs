@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+#[cfg(feature = "online")]
+use candor_client::KeyRing;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::Fingerprint;
@@ -21,17 +23,27 @@ use crate::read::ReadError;
 pub(crate) struct IndexArgs {
     /// Reject a file about any other person. If the tenant has used tenant keys, also pass those,
     /// or --pseudonym in place of one.
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", group = "keyed")]
     person: Option<String>,
+
+    /// For evidence of a cached result: reject it unless it answers the request in this file, which
+    /// is a JSON body or the text of a prompt. If the tenant has used tenant keys, also pass those.
+    #[arg(
+        long,
+        value_name = "FILE",
+        group = "keyed",
+        help_heading = "Cached results"
+    )]
+    request: Option<PathBuf>,
 
     /// Reject a file that does not cover this pseudonym, such as one from a receipt that you hold.
     #[arg(long, value_name = "DIGEST", value_parser = parse_pseudonym)]
     pseudonym: Option<TaggedDigest>,
 
-    /// The tenant's key ring or an auditor's key, to compute the pseudonyms of --person. Repeatable.
-    /// Together the files must have every key that the tenant has registered.
+    /// The tenant's key ring or an auditor's key, for --person or --request. Repeatable. For
+    /// --person, the files must together have every key that the tenant has registered.
     #[cfg(feature = "online")]
-    #[arg(long, value_name = "FILE", requires = "person")]
+    #[arg(long, value_name = "FILE", requires = "keyed")]
     tenant_key: Vec<PathBuf>,
 
     /// Reject a file about any other decision.
@@ -87,7 +99,7 @@ impl IndexArgs {
     /// Fails if any of these flags is set. Ignoring one would let ordinary evidence pass for a
     /// complete answer.
     pub(crate) fn require_unused(&self, file: &Path) -> Result<(), ReadError> {
-        if *self == Self::default() {
+        if *self == Self::default() || *self == self.for_request() {
             return Ok(());
         }
         let problem = "your flags ask for a complete answer, but this file is not from `candor \
@@ -166,17 +178,8 @@ impl IndexArgs {
     /// Adds the keys of `--tenant-key` to `person`. They must belong to `tenant`.
     #[cfg(feature = "online")]
     fn add_keys(&self, person: &mut ExpectedPerson, tenant: &str) -> Result<(), ReadError> {
-        const RING_LEN_MAX: usize = 1 << 20;
-        for path in &self.tenant_key {
-            let text = crate::read::text(path, RING_LEN_MAX)?;
-            let keys = candor_client::KeyRing::parse_secret_text(&text)
-                .map_err(|error| ReadError::new(path, error))?;
-            if keys.tenant() != tenant {
-                let owner = keys.tenant();
-                let problem = format!("this is the key of tenant `{owner}`, not of `{tenant}`");
-                return Err(ReadError::new(path, problem));
-            }
-            keys.add_to(person);
+        for ring in self.key_rings(tenant)? {
+            ring.add_to(person);
         }
         Ok(())
     }
@@ -189,6 +192,40 @@ impl IndexArgs {
     )]
     fn add_keys(&self, _: &mut ExpectedPerson, _: &str) -> Result<(), ReadError> {
         Ok(())
+    }
+
+    /// Reads the files of `--tenant-key`, which must belong to `tenant`.
+    #[cfg(feature = "online")]
+    pub(crate) fn key_rings(&self, tenant: &str) -> Result<Vec<KeyRing>, ReadError> {
+        const RING_LEN_MAX: usize = 1 << 20;
+        let mut rings = Vec::new();
+        for path in &self.tenant_key {
+            let text = crate::read::text(path, RING_LEN_MAX)?;
+            let keys =
+                KeyRing::parse_secret_text(&text).map_err(|error| ReadError::new(path, error))?;
+            if keys.tenant() != tenant {
+                let owner = keys.tenant();
+                let problem = format!("this is the key of tenant `{owner}`, not of `{tenant}`");
+                return Err(ReadError::new(path, problem));
+            }
+            rings.push(keys);
+        }
+        Ok(rings)
+    }
+
+    /// Returns the file of `--request`.
+    pub(crate) fn request(&self) -> Option<&Path> {
+        self.request.as_deref()
+    }
+
+    /// Returns only the flags that go with `--request`.
+    fn for_request(&self) -> Self {
+        Self {
+            request: self.request.clone(),
+            #[cfg(feature = "online")]
+            tenant_key: self.tenant_key.clone(),
+            ..Self::default()
+        }
     }
 }
 

@@ -30,6 +30,7 @@ mod read;
 mod recompute;
 mod records;
 mod report;
+mod request;
 mod saved_heads;
 mod summary;
 #[cfg(feature = "online")]

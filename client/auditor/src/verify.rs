@@ -5,7 +5,7 @@ use candor_ledger::evidence::{EVIDENCE_LEN_MAX, Evidence, EvidenceFile};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::index::is_index_evidence;
 use candor_ledger::policy::Policy;
-use candor_ledger::verify::ExpectedEvidence;
+use candor_ledger::verify::{ExpectedEvidence, Outcome};
 use candor_report::summary::{Age, Asked, Summary};
 use candor_report::{TimelinePage, VerifiedEvidence};
 
@@ -16,6 +16,7 @@ use crate::complete;
 use crate::read::{self, ReadError};
 use crate::records::{RecordCheck, Records};
 use crate::report;
+use crate::request;
 use crate::saved_heads;
 use crate::trust::TrustSummary;
 
@@ -23,6 +24,8 @@ use crate::trust::TrustSummary;
 pub(crate) struct CheckedEvidence {
     pub(crate) verified: VerifiedEvidence,
     records: Records,
+    /// What the comparison with `--request` has confirmed.
+    confirmed: Option<String>,
 }
 
 pub(crate) fn run(args: &VerifyArgs, output: Output) -> CommandResult {
@@ -45,7 +48,12 @@ pub(crate) fn run_on(
         let problem = "--approver applies only to a report; to judge an export, use `mandates`";
         return Err(ReadError::new(&args.evidence, problem));
     }
-    if is_index_evidence(text.as_bytes()) {
+    let is_complete_answer = is_index_evidence(text.as_bytes());
+    if args.index.request().is_some() && (is_complete_answer || is_report) {
+        let problem = "--request applies only to the evidence of a cached result";
+        return Err(ReadError::new(&args.evidence, problem));
+    }
+    if is_complete_answer {
         return complete::run(args, text.as_bytes(), policy, trust, output);
     }
     if is_report {
@@ -89,6 +97,19 @@ impl CheckedEvidence {
         args.verdict
             .require_age(&age, &mut report.findings, &mut report.outcome);
 
+        let mut confirmed = None;
+        if let Some(path) = args.index.request() {
+            match request::confirm(path, &file.evidence, &args.index)? {
+                Ok(statement) => confirmed = Some(statement),
+                Err(finding) => {
+                    report.findings.push(*finding);
+                    if report.outcome == Outcome::Proved {
+                        report.outcome = Outcome::of(&report.findings);
+                    }
+                }
+            }
+        }
+
         let mut records = Records::new(output);
         for disclosed in &file.evidence.entries {
             // An entry that cannot be parsed is already reported as a finding.
@@ -99,7 +120,11 @@ impl CheckedEvidence {
             }
         }
 
-        Ok(Self { verified, records })
+        Ok(Self {
+            verified,
+            records,
+            confirmed,
+        })
     }
 
     /// Summarises the verdict. The summary's question refers to the file as `name`.
@@ -108,6 +133,11 @@ impl CheckedEvidence {
         query.flags = Some("--subject");
         let mut summary = self.verified.summary(name, evidence, &query);
         summary.warnings.extend(self.records.warnings());
+        if self.confirmed.is_some() {
+            summary.covers.clone_from(&self.confirmed);
+            // The request says what the file must be about.
+            summary.unstated = None;
+        }
         summary
     }
 

@@ -86,7 +86,12 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
         Some(Command::DeadLetters(command)) => return crate::dead_letters::run(&command, output),
         Some(Command::Example) => {
             // The constant must stay readable as a `Config`, which cannot gain a key.
-            let example = EXAMPLE.replace("#store_embeddings = true", "store_embeddings = false");
+            let example = EXAMPLE
+                .replace("#store_embeddings = true", "store_embeddings = false")
+                .replace(
+                    "# cache_sessions = \"shared\"",
+                    "cache_sessions = \"shared\"",
+                );
             write_data(example.as_bytes())?;
             return Ok(ExitCode::SUCCESS);
         }

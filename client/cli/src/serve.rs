@@ -21,14 +21,14 @@ const LOG_FILTER: &str = "warn,openraft=error";
 
 /// Run Candor on this machine: a ledger in a directory, the gateway and the console.
 ///
-/// The first start creates the directory and its keys. Prompts and responses are stored encrypted,
-/// and the cache is off. The console runs if `candor-console` is installed. Programs that open the
+/// The first start creates the directory and its keys. Prompts and responses are stored encrypted.
+/// The console runs if `candor-console` is installed. Programs that open the
 /// same directory share the ledger, and `candor ops init --from` grows it into a cluster.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
   candor serve ledger
-  candor serve ledger --upstream https://api.openai.com/v1 --backup /mnt/backups/candor")]
+  candor serve ledger --upstream https://api.openai.com/v1 --cache --backup /mnt/backups/candor")]
 pub(crate) struct Arguments {
     /// Directory of the ledger. Created if missing.
     #[arg(value_name = "DIR", default_value = candor_client::owner::DEFAULT_DIRECTORY)]
@@ -36,6 +36,16 @@ pub(crate) struct Arguments {
     /// Base URL of the model provider whose calls are recorded, such as `http://127.0.0.1:8080/v1`.
     #[arg(long, value_name = "URL")]
     upstream: Option<String>,
+    /// Serve repeated calls to --upstream from the verified cache. Without a mode: `deterministic`.
+    #[arg(
+        long,
+        value_enum,
+        value_name = "MODE",
+        num_args = 0..=1,
+        default_missing_value = "deterministic",
+        requires = "upstream"
+    )]
+    cache: Option<crate::gateway::Cache>,
     /// Address of the gateway. Any address but loopback needs `[tls]` and `[auth]` in
     /// `DIR/gateway.toml`. Default: 127.0.0.1:7480.
     #[arg(long, value_name = "IP:PORT")]
@@ -63,6 +73,7 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
     let mut options = Options::default();
     options.directory = arguments.directory;
     options.upstream = arguments.upstream;
+    options.cache = arguments.cache.map(Into::into).unwrap_or_default();
     options.listen = arguments.listen;
     options.backup = arguments.backup;
     options.as_administrator = arguments.as_administrator;
@@ -105,7 +116,7 @@ fn describe(options: &Options, started: &Started) -> String {
             "not stored"
         };
         let cache = if route.cache == CacheMode::Off {
-            "off"
+            "off (`--cache` turns it on)"
         } else {
             "on"
         };

@@ -117,12 +117,15 @@ policy: ""
 tenant: ""
 # The custom record fields that are permanent. All others are erasable.
 permanentFields: []
+# The settings `output_keys` and `keep_person_ids` of client.toml. `candor ops init` turns both on.
+outputKeys: false
+keepPersonIds: false
 
 gateway:
   enabled: false
   # Each pod has its own journal. Before you lower this, check that `candor_gateway_waiting_calls` is 0.
   replicas: 2
-  # Its token needs `read,append`. Add the providers' keys.
+  # Its token needs `read,append,invalidate`. Add the providers' keys.
   secret: candor-gateway
   # The `[auth]` and `[[routes]]` of gateway.toml, and any other key but `listen`, `client`, `folder` and `tls`.
   config: ""

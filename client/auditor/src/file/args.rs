@@ -158,6 +158,10 @@ impl Request {
                 args.requires(Requirement::Contents) && !is_about_subject,
             ),
             (
+                "--request",
+                args.index.request().is_some() && !is_about_subject,
+            ),
+            (
                 "--approver",
                 !args.approvers.is_empty() && kind != Kind::Report,
             ),

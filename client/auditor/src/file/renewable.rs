@@ -92,7 +92,7 @@ impl Renewable {
         }
     }
 
-    /// Returns whether the file has contents of records, proved or not.
+    /// Returns whether the file has contents of records or cached outputs, proved or not.
     pub fn has_contents(&self) -> bool {
         match self {
             Self::Evidence(file) => !file.contents.is_empty(),

@@ -1,7 +1,10 @@
 //! Renders a lifecycle: one line per event, and a footer with the verification result.
 
+use std::collections::BTreeMap;
+
 use candor_client::{AuditTrail, TrailEntry};
-use candor_ledger::entry::{Body, Entry, Revocation, SupersedeBy, Write};
+use candor_ledger::contents::is_export;
+use candor_ledger::entry::{Body, Entry, Revocation, SemanticMatch, SupersedeBy, Write};
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::FingerprintFields;
 use candor_ledger::ids::Seq;
@@ -15,6 +18,9 @@ use crate::common::output::Lines;
 
 /// Number of hex digits in an abbreviated hash.
 const SHORT_HASH_LEN: usize = 8;
+
+/// The reasons of the entries that retired the results' models, by sequence number.
+pub(crate) type Causes = BTreeMap<Seq, String>;
 
 /// A lifecycle with the result of verifying it again, as an auditor would.
 pub(crate) struct CheckedLifecycle {
@@ -102,10 +108,10 @@ impl CheckedLifecycle {
     }
 
     /// Renders the lifecycle as text.
-    pub(crate) fn text(&self, full: bool) -> String {
+    pub(crate) fn text(&self, causes: &Causes, full: bool) -> String {
         let mut text = Lines::default();
         for event in &self.trail.entries {
-            text.push(event_line(&self.trail, event, full));
+            text.push(event_line(&self.trail, event, causes, full));
         }
         self.push_footer(&mut text);
         text.into_text()
@@ -243,9 +249,9 @@ fn algorithm_names(
 }
 
 /// Renders an event's time, operation and main details. Strings from the entry are escaped.
-fn event_line(trail: &AuditTrail, event: &TrailEntry, full: bool) -> String {
+fn event_line(trail: &AuditTrail, event: &TrailEntry, causes: &Causes, full: bool) -> String {
     let entry = &event.entry;
-    let (label, details) = describe_event(trail, event);
+    let (label, details) = describe_event(trail, event, causes, full);
     let subject = match &entry.subject {
         candor_ledger::entry::Subject::Fingerprint(fingerprint) if full => {
             format!("fingerprint={}", fingerprint.to_hex())
@@ -273,10 +279,19 @@ fn event_line(trail: &AuditTrail, event: &TrailEntry, full: bool) -> String {
 }
 
 /// Returns an event's label, such as `WRITE`, and its details.
-fn describe_event(trail: &AuditTrail, event: &TrailEntry) -> (&'static str, String) {
+fn describe_event(
+    trail: &AuditTrail,
+    event: &TrailEntry,
+    causes: &Causes,
+    full: bool,
+) -> (&'static str, String) {
     let actor = escaped(&event.entry.actor);
     match &event.entry.body {
-        Body::Write(write) => ("WRITE", describe_write(trail, event, write)),
+        Body::Write(write) => {
+            let asked = describe_semantic(write.semantic.as_ref(), full);
+            ("WRITE", describe_write(trail, event, write) + &asked)
+        }
+        Body::ReadAsOf(_) if is_export(&event.entry) => ("EXPORT", format!("client={actor}")),
         Body::ReadAsOf(read) => {
             let as_of = match read.time {
                 Some(as_of) => format_time(as_of, true),
@@ -287,13 +302,14 @@ fn describe_event(trail: &AuditTrail, event: &TrailEntry) -> (&'static str, Stri
                 format!("client={actor} as_of={}", quote_if_needed(&as_of)),
             )
         }
-        Body::ReadHit(_) => {
+        Body::ReadHit(hit) => {
+            let asked = describe_semantic(hit.semantic.as_ref(), full);
             let verified = if is_write_verified(trail, event) {
                 "true"
             } else {
                 "not-proved"
             };
-            ("READ", format!("client={actor} verified={verified}"))
+            ("READ", format!("client={actor} verified={verified}{asked}"))
         }
         Body::ReadMiss(miss) => (
             "MISS",
@@ -316,7 +332,12 @@ fn describe_event(trail: &AuditTrail, event: &TrailEntry) -> (&'static str, Stri
                 refused.refusal.code()
             ),
         ),
-        Body::Supersede(supersede) => ("SUPERSEDE", describe_supersession(&supersede.by)),
+        Body::Supersede(_) if event.entry.is_refresh() => ("REFRESH", format!("client={actor}")),
+        Body::Supersede(body) => ("SUPERSEDE", describe_supersession(&body.by, causes)),
+        Body::ModelSupersede(model) if event.entry.reinstates_model() => (
+            "REINSTATE",
+            format!("client={actor} reason={}", quote_if_needed(&model.reason)),
+        ),
         Body::ModelSupersede(model) => (
             "SUPERSEDE",
             format!(
@@ -327,6 +348,10 @@ fn describe_event(trail: &AuditTrail, event: &TrailEntry) -> (&'static str, Stri
         ),
         Body::Revoke(body) => ("REVOKE", describe_revocation(body, event)),
         Body::Reinstate(body) => ("REINSTATE", describe_revocation(body, event)),
+        Body::Erase(erase) => (
+            "ERASE",
+            format!("client={actor} reason={}", quote_if_needed(&erase.reason)),
+        ),
         Body::Expire(expire) => (
             "EXPIRE",
             format!("write={} status=EXPIRED", expire.write_seq),
@@ -376,7 +401,22 @@ fn describe_write(trail: &AuditTrail, event: &TrailEntry, write: &Write) -> Stri
     )
 }
 
-fn describe_supersession(by: &SupersedeBy) -> String {
+/// Describes the prompt that was asked, if a result stands for similar ones.
+fn describe_semantic(semantic: Option<&SemanticMatch>, full: bool) -> String {
+    let Some(semantic) = semantic else {
+        return String::new();
+    };
+
+    let original = &semantic.original_prompt_hash;
+    let original = if full {
+        original.to_string()
+    } else {
+        abbreviate(&hex::encode(original.bytes))
+    };
+    format!(" original={original} similarity={}", semantic.similarity)
+}
+
+fn describe_supersession(by: &SupersedeBy, causes: &Causes) -> String {
     match by {
         SupersedeBy::Client {
             successor, reason, ..
@@ -388,7 +428,11 @@ fn describe_supersession(by: &SupersedeBy) -> String {
             )
         }
         SupersedeBy::Model { cause, successor } => {
-            format!("→ model {} cause={cause}", escaped(&successor.to_string()))
+            let why = match causes.get(cause) {
+                Some(reason) => format!("reason={}", quote_if_needed(reason)),
+                None => format!("cause={cause}"),
+            };
+            format!("→ model {} {why}", escaped(&successor.to_string()))
         }
     }
 }

@@ -3,11 +3,11 @@
 
 use anyhow::bail;
 use candor_client::{AuditTrail, Client, ComplianceReport, Error, ErrorCode, Moment, PastTrail};
-use candor_ledger::entry::Subject;
+use candor_ledger::entry::{Body, Subject, SupersedeBy};
 use candor_ledger::policy::Policy;
 use serde_json::Value;
 
-use super::lifecycle;
+use super::lifecycle::{self, Causes};
 use super::results::CachedResults;
 use crate::common::point_in_time;
 use crate::common::session::Connection;
@@ -15,6 +15,7 @@ use crate::common::session::Connection;
 /// A subject's events as read from the cluster.
 pub(crate) struct Timeline {
     trail: AuditTrail,
+    causes: Causes,
     /// The state at the time given with `--as-of`.
     past: Option<PastTrail>,
     /// For a decision, the timelines of the results cached for it.
@@ -79,6 +80,7 @@ impl Timeline {
                 entries: Vec::new(),
                 checkpoint: None,
             },
+            causes: Causes::new(),
             past: None,
             results: None,
         };
@@ -102,6 +104,7 @@ impl Timeline {
             }
         };
         Ok(Self {
+            causes: read_causes(client, &trail).await?,
             trail,
             past,
             results: None,
@@ -116,6 +119,7 @@ impl Timeline {
     ) -> anyhow::Result<RenderedTimeline> {
         let Self {
             trail,
+            causes,
             past,
             results,
         } = self;
@@ -125,7 +129,7 @@ impl Timeline {
                 text: point_in_time::text(&past),
                 is_valid: true,
             },
-            past => render_trail(trail, past.as_ref(), policy, format)?,
+            past => render_trail(trail, &causes, past.as_ref(), policy, format)?,
         };
 
         if let Some((cached, results)) = results {
@@ -162,8 +166,29 @@ impl Timeline {
     }
 }
 
+/// A result that ends with its model names only the entry that has the reason.
+async fn read_causes(client: &Client, trail: &AuditTrail) -> Result<Causes, Error> {
+    let mut causes = Causes::new();
+    for event in &trail.entries {
+        if let Body::Supersede(supersede) = &event.entry.body
+            && let SupersedeBy::Model { cause, .. } = supersede.by
+        {
+            let body = match client.entry(cause).await {
+                // This token may not read it, or the archive cannot.
+                Err(Error::Rejected { .. }) => continue,
+                recorded => recorded?.entry.body,
+            };
+            if let Body::ModelSupersede(retirement) = body {
+                causes.insert(cause, retirement.reason);
+            }
+        }
+    }
+    Ok(causes)
+}
+
 fn render_trail(
     trail: AuditTrail,
+    causes: &Causes,
     past: Option<&PastTrail>,
     policy: &Policy,
     format: Format,
@@ -182,7 +207,7 @@ fn render_trail(
         _ if is_empty => String::new(),
         Some(report) => report,
         None => {
-            checked.text(format == Format::FullLines)
+            checked.text(causes, format == Format::FullLines)
                 + &past.map(point_in_time::text).unwrap_or_default()
         }
     };

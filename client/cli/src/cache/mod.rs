@@ -1,20 +1,17 @@
-//! The cache commands: `set`, `get`, `batch`, `revoke`, `reinstate`, `supersede` and
-//! `supersede-model`.
+//! The list of cache commands, and `set` and `get`.
 
 use std::io::{IsTerminal as _, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use candor_client::{
-    Attested, ChangeOptions, Client, GetOptions, Lookup, Missed, Moment, SetOptions, Verified,
-    WaitFor, finish_reason,
+    Attested, GetOptions, Lookup, Missed, Moment, SetOptions, Verified, WaitFor, finish_reason,
 };
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::{Body, Metadata, MissReason, Model, Op, Subject};
+use candor_ledger::entry::{Metadata, MissReason};
 use candor_ledger::escape::escaped;
-use candor_ledger::fingerprint::Fingerprint;
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
 
@@ -28,7 +25,10 @@ use crate::common::session::{self, Connection};
 use crate::replay;
 
 pub(crate) mod batch;
+mod changes;
 pub(crate) mod fingerprint;
+mod models;
+mod recipients;
 
 /// Store, look up and revoke results in the verified cache.
 #[derive(Subcommand)]
@@ -36,10 +36,12 @@ pub(crate) enum Command {
     Get(GetArgs),
     Set(SetArgs),
     Batch(batch::Arguments),
-    Revoke(RevokeArgs),
-    Reinstate(ReinstateArgs),
-    Supersede(SupersedeArgs),
-    SupersedeModel(SupersedeModelArgs),
+    Recipients(recipients::Arguments),
+    Revoke(changes::RevokeArgs),
+    Reinstate(changes::ReinstateArgs),
+    Supersede(changes::SupersedeArgs),
+    SupersedeModel(models::SupersedeArgs),
+    ReinstateModel(models::ReinstateArgs),
     Replay(replay::Arguments),
 }
 
@@ -48,10 +50,12 @@ pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode>
         Command::Get(args) => get(args, output),
         Command::Set(args) => set(args, output),
         Command::Batch(args) => batch::run(args),
-        Command::Revoke(args) => revoke(args, output),
-        Command::Reinstate(args) => reinstate(args, output),
-        Command::Supersede(args) => supersede(args, output),
-        Command::SupersedeModel(args) => supersede_model(args, output),
+        Command::Recipients(args) => recipients::run(args, output),
+        Command::Revoke(args) => changes::revoke(args, output),
+        Command::Reinstate(args) => changes::reinstate(args, output),
+        Command::Supersede(args) => changes::supersede(args, output),
+        Command::SupersedeModel(args) => models::supersede(args, output),
+        Command::ReinstateModel(args) => models::reinstate(args, output),
         Command::Replay(args) => replay::run(args, output),
     }
 }
@@ -174,80 +178,6 @@ pub(crate) struct GetArgs {
     connection: Connection,
 }
 
-/// The flags shared by the commands that change a result's status.
-#[derive(Args, Clone, Debug)]
-struct ReasonArgs {
-    /// Reason for the change. It can never be edited or erased, so do not include personal data.
-    #[arg(long = "reason", value_name = "TEXT")]
-    text: String,
-    /// Durability level to wait for.
-    #[arg(long, value_enum, default_value_t = Wait::Sealed, value_name = "LEVEL")]
-    wait: Wait,
-    #[command(flatten)]
-    connection: Connection,
-}
-
-/// Replace a cached result with another one.
-///
-/// Later lookups of the old result miss, and report the successor.
-#[derive(Args)]
-pub(crate) struct SupersedeArgs {
-    /// Fingerprint of the result to replace.
-    fingerprint: String,
-    /// Fingerprint of its successor, which must already exist.
-    successor: String,
-    #[command(flatten)]
-    reason: ReasonArgs,
-}
-
-/// Revoke a cached result.
-///
-/// The output is neither served nor accepted under this fingerprint until it is reinstated.
-#[derive(Args)]
-#[command(after_help = "\
-Example:
-  candor cache revoke 3f9a1c07 --reason hallucination")]
-pub(crate) struct RevokeArgs {
-    /// Fingerprint of the result, or a prefix of at least 8 hex digits.
-    fingerprint: String,
-    /// Digest of the output to revoke. Default: the most recently stored output.
-    #[arg(long, value_name = "DIGEST")]
-    output_hash: Option<String>,
-    #[command(flatten)]
-    reason: ReasonArgs,
-}
-
-/// Undo the revocation of a cached result.
-///
-/// The result keeps its original expiry time.
-#[derive(Args)]
-pub(crate) struct ReinstateArgs {
-    /// Fingerprint of the result, or a prefix of at least 8 hex digits.
-    fingerprint: String,
-    /// Digest of the output to reinstate. Default: the most recently revoked output.
-    #[arg(long, value_name = "DIGEST")]
-    output_hash: Option<String>,
-    #[command(flatten)]
-    reason: ReasonArgs,
-}
-
-/// Supersede all cached results of a model version at once.
-#[derive(Args)]
-#[command(after_help = "\
-Example:
-  candor cache supersede-model credit-risk/4.1 credit-risk/4.2 --reason retired")]
-pub(crate) struct SupersedeModelArgs {
-    /// Model version to retire, as `NAME/VERSION`. Write `/` and `%` inside a name as `%2F` and
-    /// `%25`.
-    #[arg(value_parser = parse_model)]
-    from: Model,
-    /// Model version that replaces it, as `NAME/VERSION`.
-    #[arg(value_parser = parse_model)]
-    to: Model,
-    #[command(flatten)]
-    reason: ReasonArgs,
-}
-
 /// Runs `candor cache set`.
 fn set(args: &SetArgs, output: Output) -> anyhow::Result<ExitCode> {
     let fields = args.fields.validate()?;
@@ -318,149 +248,12 @@ fn get(args: &GetArgs, output: Output) -> anyhow::Result<ExitCode> {
     })
 }
 
-/// Runs `candor cache supersede`.
-fn supersede(args: &SupersedeArgs, output: Output) -> anyhow::Result<ExitCode> {
-    args.reason.run_change(async |client, reason, options| {
-        let from = session::fingerprint(&client, &args.fingerprint).await?;
-        let to = session::fingerprint(&client, &args.successor).await?;
-        let recorded = client.supersede(from, to, reason, options).await?;
-        let fields = json!({
-            "fingerprint": from.to_string(),
-            "successor": to.to_string(),
-            "entry": recorded_json(&recorded),
-        });
-        output.print(fields, || {
-            format!(
-                "superseded {from}\nby         {to}\n{}",
-                recorded_text(&recorded)
-            )
-        })
-    })
-}
-
-/// Runs `candor cache revoke`.
-fn revoke(args: &RevokeArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let output_hash = args.output_hash.as_deref();
-    revoke_or_reinstate(
-        Op::CacheRevoke,
-        &args.fingerprint,
-        output_hash,
-        &args.reason,
-        output,
-    )
-}
-
-/// Runs `candor cache reinstate`.
-fn reinstate(args: &ReinstateArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let output_hash = args.output_hash.as_deref();
-    revoke_or_reinstate(
-        Op::CacheReinstate,
-        &args.fingerprint,
-        output_hash,
-        &args.reason,
-        output,
-    )
-}
-
-/// Revokes or reinstates an output, depending on `op`.
-fn revoke_or_reinstate(
-    op: Op,
-    fingerprint: &str,
-    output_hash: Option<&str>,
-    reason: &ReasonArgs,
-    output: Output,
-) -> anyhow::Result<ExitCode> {
-    let output_hash = parse_output_hash(output_hash)?;
-    let is_revocation = op == Op::CacheRevoke;
-
-    reason.run_change(async |client, reason, options| {
-        let fingerprint = session::fingerprint(&client, fingerprint).await?;
-        // Without `--output-hash`, the newest entry of this operation names the output.
-        let source_op = if is_revocation {
-            Op::CacheWrite
-        } else {
-            Op::CacheRevoke
-        };
-        let hash = match output_hash {
-            Some(hash) => hash,
-            None => newest_output_hash(&client, fingerprint, source_op).await?,
-        };
-
-        let (action, outcome) = if is_revocation {
-            (
-                "revoked",
-                client.revoke(fingerprint, hash, reason, options).await?,
-            )
-        } else {
-            (
-                "reinstated",
-                client.reinstate(fingerprint, hash, reason, options).await?,
-            )
-        };
-
-        let hash = TaggedDigest::sha3(outcome.output_hash).to_string();
-        let fields = json!({
-            "fingerprint": fingerprint.to_string(),
-            "version": outcome.version,
-            "output_hash": hash,
-            "entry": recorded_json(&outcome.recorded),
-        });
-        output.print(fields, || {
-            format!(
-                "{action} version {} of {fingerprint}\noutput     {hash}\n{}",
-                outcome.version,
-                recorded_text(&outcome.recorded)
-            )
-        })
-    })
-}
-
-/// Runs `candor cache supersede-model`.
-fn supersede_model(args: &SupersedeModelArgs, output: Output) -> anyhow::Result<ExitCode> {
-    args.reason.run_change(async |client, reason, options| {
-        let recorded = client
-            .supersede_model(&args.from, &args.to, reason, options)
-            .await?;
-        let fields = json!({
-            "from": args.from.to_string(),
-            "to": args.to.to_string(),
-            "entry": recorded_json(&recorded),
-        });
-        output.print(fields, || {
-            format!(
-                "superseded model {}\nby               {}\n{}",
-                args.from,
-                args.to,
-                recorded_text(&recorded)
-            )
-        })
-    })
-}
-
 impl From<Wait> for WaitFor {
     fn from(wait: Wait) -> Self {
         match wait {
             Wait::Committed => Self::Committed,
             Wait::Sealed => Self::Sealed,
         }
-    }
-}
-
-impl ReasonArgs {
-    /// Checks the reason, connects, and runs `operation` with the reason and the options.
-    fn run_change(
-        &self,
-        operation: impl AsyncFnOnce(Client, &str, ChangeOptions) -> anyhow::Result<ExitCode>,
-    ) -> anyhow::Result<ExitCode> {
-        if self.text.trim().is_empty() {
-            return Err(Usage("`--reason` must not be empty".to_owned()).into());
-        }
-
-        let options = ChangeOptions {
-            wait_for: Some(self.wait.into()),
-            timeout: None,
-        };
-        session::block_on(async { operation(self.connection.client()?, &self.text, options).await })
     }
 }
 
@@ -620,56 +413,4 @@ fn parse_digest(flag: &str, text: Option<&str>) -> Result<Option<TaggedDigest>, 
     text.map(TaggedDigest::parse)
         .transpose()
         .map_err(|error| Usage(format!("`{flag}`: {error}")))
-}
-
-fn parse_output_hash(text: Option<&str>) -> anyhow::Result<Option<[u8; 32]>> {
-    let Some(digest) = parse_digest("--output-hash", text)? else {
-        return Ok(None);
-    };
-    ensure!(
-        digest.to_string().starts_with("sha3-256:"),
-        Usage("`--output-hash` must be a SHA3-256 digest".to_owned())
-    );
-    Ok(Some(digest.bytes))
-}
-
-/// Returns the hash of the most recently written or revoked output in the verified lifecycle.
-async fn newest_output_hash(
-    client: &Client,
-    fingerprint: Fingerprint,
-    op: Op,
-) -> anyhow::Result<[u8; 32]> {
-    let trail = client.auditlog(&fingerprint.to_string()).await?;
-    let output = trail
-        .entries
-        .iter()
-        .rev()
-        .filter(|event| event.entry.op() == op)
-        .find_map(|event| match &event.entry.body {
-            Body::Write(write) => Some(write.output_hash),
-            Body::Revoke(revoked) => Some(revoked.output_hash),
-            _ => None,
-        });
-    output.with_context(|| format!("{fingerprint} has no `{op}` entry: pass `--output-hash`"))
-}
-
-fn parse_model(text: &str) -> Result<Model, String> {
-    if let Ok(Subject::Model(model)) = Subject::parse(&format!("model:{text}")) {
-        return Ok(model);
-    }
-
-    // Accept a name with spaces or non-ASCII characters; the SDK escapes it for the ledger.
-    let parts: Vec<&str> = text.split('/').collect();
-    let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic());
-    let unescape = |part: &str| part.replace("%2F", "/").replace("%25", "%");
-    match *parts {
-        [name, version] if !(is_plain || name.is_empty() || version.is_empty()) => Ok(Model {
-            name: unescape(name),
-            version: unescape(version),
-        }),
-        _ => Err(
-            "expected NAME/VERSION, with `/` and `%` inside a part written as `%2F` and `%25`"
-                .to_owned(),
-        ),
-    }
 }

@@ -29,8 +29,8 @@ pub(super) struct Arguments {
     /// Tenant whose data the token can access. Default: the configuration's.
     #[arg(long)]
     tenant: Option<String>,
-    /// Comma-separated rights: gateway, read, append, write, entries, audit, audit-all, operate,
-    /// admin, metrics, backup, anchor, sign-in. No right implies another.
+    /// Comma-separated rights: gateway, read, append, invalidate, write, entries, audit, audit-all,
+    /// operate, admin, metrics, backup, anchor, sign-in. No right implies another.
     #[arg(long, default_value = "read,append", value_delimiter = ',')]
     rights: Vec<String>,
     /// Lifetime of the token, such as `12h` or `90d`. Default: valid until revoked.

@@ -22,6 +22,12 @@ client.toml: |
   {{- if $hasTenant }}
   tenant = {{ required (printf "%s.enabled needs `tenant`" $component) $root.Values.tenant | toJson }}
   permanent_fields = {{ toJson $root.Values.permanentFields }}
+  {{- if $root.Values.outputKeys }}
+  output_keys = true
+  {{- end }}
+  {{- if $root.Values.keepPersonIds }}
+  keep_person_ids = true
+  {{- end }}
   {{- if $root.Values.secrets.tenantKey }}
   tenant_key_file = "tenant.key"
   {{- end }}

@@ -132,6 +132,10 @@ pub(super) fn client(plan: &Plan, tenant: &str, token: &str, checkpoint: &str) -
     if let Some(tenant) = plan.tenants().find(|other| other.name == tenant) {
         set("tenant_key_file", json!("tenant.key"));
         set("permanent_fields", json!(tenant.permanent_fields));
+        if plan.has_rules_6 {
+            set("output_keys", json!(true));
+            set("keep_person_ids", json!(true));
+        }
         if let Some(anchor) = plan.hosts_with(Role::Anchor).next() {
             set("index", json!(url(anchor, INDEX_PORT)));
         }
@@ -188,6 +192,16 @@ store_ingested_content = true
 store_embeddings = false
 ";
 
+/// Returns the gateway's top-level settings for contents and for the cache.
+pub(super) fn gateway_settings(plan: &Plan) -> String {
+    let sessions = if plan.has_rules_6 { CACHE_SESSIONS } else { "" };
+    format!("{INGESTED_CONTENT}{sessions}")
+}
+
+const CACHE_SESSIONS: &str = r#"# Calls that differ only in a session ID share cached answers. An upstream that remembers sessions needs "separate".
+cache_sessions = "shared"
+"#;
+
 const STORED_CONTENT: &str = "\
 # Prompts and answers are stored, encrypted and erasable. With `false`, only their digests are recorded.
 store_content = true
@@ -203,6 +217,7 @@ pub(super) fn without_contents(gateway: &str) -> String {
 /// Returns a `gateway.toml`.
 pub(super) fn gateway(plan: &Plan, host: &Host, has_upstream_key: bool) -> String {
     let listen = host.listen_address(GATEWAY_PORT);
+    let settings = gateway_settings(plan);
     let routes = gateway_routes(&plan.tenant_of(host), has_upstream_key);
     format!(
         r#"# `candor gateway example` explains every key.
@@ -210,7 +225,7 @@ listen = "{listen}"
 client = "client.toml"
 folder = "/var/lib/candor-gateway/journal"
 
-{INGESTED_CONTENT}
+{settings}
 [tls]
 certificate = "tls.crt"
 key = "tls.key"

@@ -97,7 +97,7 @@ fn secret(
 fn chart_values(renderer: &Renderer<'_>, policy: Option<&str>) -> anyhow::Result<Value> {
     let plan = renderer.plan;
     let routes = configs::gateway_routes(&plan.first_tenant(), renderer.has_upstream_key);
-    let gateway = format!("{}\n{routes}", configs::INGESTED_CONTENT);
+    let gateway = format!("{}\n{routes}", configs::gateway_settings(plan));
     let gateway = renderer.chart_config(Role::Gateway, gateway)?;
     let anchor = configs::daily_section(plan, "/data/anchors");
     let anchor = renderer.chart_config(Role::Anchor, anchor)?;
@@ -132,6 +132,13 @@ fn chart_values(renderer: &Renderer<'_>, policy: Option<&str>) -> anyhow::Result
             "continuous": plan.backup_mode == BackupMode::Continuous,
         },
     });
+
+    if plan.has_rules_6
+        && let Some(values) = values.as_object_mut()
+    {
+        values.insert("outputKeys".to_owned(), true.into());
+        values.insert("keepPersonIds".to_owned(), true.into());
+    }
 
     // Without settings, the key is left to another file of values.
     let node = renderer.chart_config(Role::Node, String::new())?;

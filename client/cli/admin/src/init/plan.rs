@@ -40,6 +40,10 @@ pub struct Plan {
     pub(super) other_tenants: BTreeMap<String, OtherTenant>,
     #[serde(default)]
     pub(super) backup_mode: BackupMode,
+    /// Whether the files use what came with version 6 of the rules. Programs of 0.4.0 and earlier
+    /// refuse that, so a deployment of their time goes on without it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_rules_6: bool,
     pub(super) backup_to: Option<String>,
     pub(super) anchors_to: Option<String>,
     pub(super) feed_to: Option<String>,
@@ -351,6 +355,7 @@ impl Role {
         let tenant = plan.tenant_of(host).name;
         Some(match self {
             Self::Node => return None,
+            Self::Gateway if plan.has_rules_6 => Grant::new(tenant, "read,append,invalidate"),
             Self::Gateway => Grant::new(tenant, "read,append"),
             Self::Console => Grant::new(tenant, "audit,append"),
             Self::Anchor => Grant::new("_anchor", "anchor,audit-all"),

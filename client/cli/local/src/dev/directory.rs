@@ -136,7 +136,11 @@ impl DevDirectory {
         let settings = "# Encrypts outputs and contents, and keys pseudonyms and hashes of prompts.\n\
                         tenant_key_file = \"tenant.key\"\n\
                         # Custom record fields that are permanent. All others are erasable.\n\
-                        permanent_fields = []\n";
+                        permanent_fields = []\n\
+                        # Each cached output has its own key, so that it can be proved and erased alone.\n\
+                        output_keys = true\n\
+                        # A cached call keeps its person's ID, encrypted and erasable, for `candor cache recipients`.\n\
+                        keep_person_ids = true\n";
         Ok(file::replace(
             &config,
             fs::read_to_string(&config)? + settings,

@@ -31,6 +31,7 @@ pub(super) async fn run(
     let cache = options.cache.unwrap_or(CacheMode::All);
 
     let mut config = Settings::for_upstream(upstream.clone(), cache);
+    config.share_sessions("default");
     config.listen = localhost(port);
     config.folder = folder.path("gateway");
     config.client = Some(folder.path("client.toml"));

@@ -237,6 +237,10 @@ index = ""
 tenant_key_file = "{TENANT_KEY}"
 # Custom record fields that are permanent. All others are erasable.
 permanent_fields = []
+# Each cached output has its own key, so that it can be proved and erased alone.
+output_keys = true
+# A cached call keeps its person's ID, encrypted and erasable, for `candor cache recipients`.
+keep_person_ids = true
 "#
     )
 }
@@ -275,6 +279,8 @@ folder = "{DATA}/gateway"
 check_host = true
 store_ingested_content = true
 store_embeddings = false
+# Calls that differ only in a session ID share cached answers. An upstream that remembers sessions needs "separate".
+cache_sessions = "shared"
 "#
     )
 }

@@ -57,7 +57,7 @@ fn create_ledger_keys() -> anyhow::Result<()> {
 }
 
 fn create_tokens() -> anyhow::Result<()> {
-    use Right::{Admin, Anchor, Audit, AuditAll, Backup, Operate, Read, Write};
+    use Right::{Admin, Anchor, Append, Audit, AuditAll, Backup, Invalidate, Operate, Read, Write};
 
     let tokens = Path::new(layout::TOKENS);
     ensure!(
@@ -70,7 +70,12 @@ fn create_tokens() -> anyhow::Result<()> {
         add_token(tokens, Path::new(file), tenant, actor, rights)
     };
     add(layout::CLIENT_TOKEN, TENANT, "owner", &[Read, Write, Audit])?;
-    add(layout::GATEWAY_TOKEN, TENANT, "gateway", &[Read, Write])?;
+    add(
+        layout::GATEWAY_TOKEN,
+        TENANT,
+        "gateway",
+        &[Read, Append, Invalidate],
+    )?;
     // Programs act as the owner, and must not be able to appoint their own approvers.
     add(
         layout::ADMINISTRATOR_TOKEN,

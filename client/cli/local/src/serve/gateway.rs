@@ -28,12 +28,15 @@ pub(super) fn list_for_doctor(settings: &Settings) -> anyhow::Result<()> {
 }
 
 /// Returns the route of `--upstream`, if that is given.
-pub(super) fn routes_for(upstream: Option<&str>) -> anyhow::Result<Vec<RouteSettings>> {
+pub(super) fn routes_for(
+    upstream: Option<&str>,
+    cache: CacheMode,
+) -> anyhow::Result<Vec<RouteSettings>> {
     let Some(upstream) = upstream else {
         return Ok(Vec::new());
     };
 
-    let mut settings = Settings::for_upstream(upstream.to_owned(), CacheMode::Off);
+    let mut settings = Settings::for_upstream(upstream.to_owned(), cache);
     settings.validate().map_err(anyhow::Error::msg)?;
     for route in &mut settings.routes {
         route.store_content = true;
@@ -48,6 +51,9 @@ pub(super) fn read_settings(
 ) -> anyhow::Result<Settings> {
     let mut settings = Settings::read(Path::new(GATEWAY_CONFIG))?;
     settings.routes.splice(..0, routes.iter().cloned());
+    for route in routes {
+        settings.share_sessions(&route.name);
+    }
     settings.listen = listen.unwrap_or(settings.listen);
     settings
         .validate()

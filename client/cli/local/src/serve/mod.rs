@@ -57,6 +57,7 @@ const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Options {
     pub directory: PathBuf,
     pub upstream: Option<String>,
+    pub cache: candor_gateway::CacheMode,
     pub listen: Option<SocketAddr>,
     pub backup: Option<String>,
     pub as_administrator: bool,
@@ -81,7 +82,7 @@ pub struct Started {
 
 /// Serves until SIGTERM or Ctrl-C, or until its terminal closes.
 pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::Result<()> {
-    let routes = gateway::routes_for(options.upstream.as_deref())?;
+    let routes = gateway::routes_for(options.upstream.as_deref(), options.cache)?;
 
     // These may be relative to the working directory, which is about to change.
     let directory = Arc::new(LedgerDirectory::open(&options.directory)?);

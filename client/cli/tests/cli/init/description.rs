@@ -91,7 +91,9 @@ fn of_the_last_release() -> Deployment {
     let released = format!("{start}{rest}");
 
     let mut plan: serde_json::Value = serde_json::from_str(&deployment.read("plan.json")).unwrap();
-    plan.as_object_mut().unwrap().remove("backup_mode");
+    for key in ["backup_mode", "has_rules_6"] {
+        plan.as_object_mut().unwrap().remove(key);
+    }
     let written = &mut plan["written"];
     written["digests"][gateway] = hex::encode(Sha256::digest(&released)).into();
     let originals = written["originals"].as_array_mut().unwrap();
@@ -129,7 +131,7 @@ fn a_directory_of_the_last_release_is_taken_over_with_its_edits() {
     deployment.append("hosts/ai/console/candor-console.service", "# mine\n");
     let tokens = deployment
         .read("operator/tokens")
-        .replace("read,append", "read,write");
+        .replace("read,append,invalidate", "read,write");
     deployment.write("operator/tokens", &tokens);
 
     let before = deployment.settings(gateway);

@@ -131,7 +131,7 @@ fn each_process_gets_only_its_own_secrets_and_rights() {
         "acme officer read,write,audit",
         "ops prometheus metrics",
         "acme app gateway",
-        "acme gateway read,append",
+        "acme gateway read,append,invalidate",
         "acme console audit,append",
         "_anchor anchor anchor,audit-all",
         "ops backup backup",

@@ -1,4 +1,4 @@
-//! `candor auditlog` finds the results that were cached for a decision through an index.
+//! Finds the results that were cached for a decision, and proves them.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,7 @@ use candor_node::principal::Right;
 use serde_json::Value;
 
 use super::completeness::start_anchor;
-use super::{command, run};
+use super::{assert_contains, command, run, run_failing};
 use crate::common::{free_ports, output_text, single_node};
 
 /// A part of the note that a scan of the ledger prints.
@@ -67,6 +67,46 @@ async fn results_are_listed_without_reading_the_ledger() {
     }
     let text = run(root, "auditlog decision:loan-17");
     assert!(text.contains("no others is not proved"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_evidence_of_an_older_value_says_what_it_can_prove() {
+    let cluster = cluster(single_node()).await;
+    let root = cluster.root();
+    run(
+        root,
+        "keys generate --purpose tenant --tenant acme --out ring.key",
+    );
+    let keyless = fs::read_to_string(root.join("client.toml")).unwrap();
+    let keyed = format!("tenant_key_file = \"ring.key\"\n{keyless}");
+    fs::write(root.join("client.toml"), &keyed).unwrap();
+    let fingerprint = set(root, "a", "loan-17");
+
+    // An active value is renewed in the form that it has, and its bar holds in the other.
+    fs::write(
+        root.join("client.toml"),
+        format!("output_keys = true\n{keyed}"),
+    )
+    .unwrap();
+    set(root, "a", "loan-17");
+    run(root, &format!("cache revoke {fingerprint} --reason wrong"));
+    let again = "set output --model-name m --model-version 1 --hardware-class c --prompt a";
+    assert_contains(&run_failing(root, again), &["output_revoked"]);
+
+    let evidence = format!("evidence {fingerprint} --out e.json");
+    let exported = run(root, &format!("{evidence} --contents"));
+    assert_contains(&exported, &["version 1", "without `output_keys`", "PROVED"]);
+    let exported = run(root, &format!("{evidence} --value --plain-text plain"));
+    assert_contains(&exported, &["encrypted with your tenant key"]);
+    assert_eq!(fs::read_to_string(root.join("plain")).unwrap(), "4");
+
+    // A file with an output can be renewed like any other.
+    let newer = set(root, "b", "loan-18");
+    run(root, "cache supersede-model m/1 m/2 --reason biased");
+    run(root, &format!("evidence {newer} --contents --out e.json"));
+    run(root, "evidence renew e.json --out renewed.json");
+    let verdict = run(root, "verify renewed.json --trust policy --verbose");
+    assert_contains(&verdict, &["| 4", "biased"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -17,6 +17,7 @@ use candor_local::{Cluster, WAIT_TIMEOUT};
 use candor_node::principal::Right;
 
 mod agreement;
+mod cache_property;
 mod cached_results;
 mod completeness;
 mod costs;

@@ -42,6 +42,8 @@ pub(super) async fn connect(folder: &DevDirectory) -> anyhow::Result<Client> {
          policy_file = \"policy\"\n\
          tenant_key_file = \"{KEY_FILE}\"\n\
          permanent_fields = []\n\
+         output_keys = true\n\
+         keep_person_ids = true\n\
          timeout_ms = {}\n",
         CALL_TIMEOUT.as_millis()
     );
