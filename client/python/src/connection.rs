@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use candor_client::find::{Access, Wanted};
 use candor_client::{
-    AnchorOptions, CandidateReview, ChangeOptions, Client, ClientBuilder, Config, Environment,
-    ErasureTarget, Error, FieldsWithParameters, GetOptions, LedgerDirectory, LocalLedger, Lookup,
-    NewRecord, RetractionTarget, Search, TlsFiles, WaitFor,
+    AnchorOptions, CandidateReview, ChangeOptions, Client, ClientBuilder, ComputeOptions, Config,
+    Environment, ErasureTarget, Error, Flights, GetOptions, LedgerDirectory, LocalLedger, Lookup,
+    Moment, NewRecord, Recording, RetractionTarget, Search, SetItem, TlsFiles, WaitFor,
 };
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::Subject;
+use candor_ledger::entry::{Model, Op, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
@@ -21,6 +21,7 @@ use pyo3::prelude::*;
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 
+use crate::cache::{self, Beginning, Computation, Target};
 use crate::call::{self, Call};
 use crate::draft::{Draft, RawRecord, parse_subject};
 use crate::errors::{field_error, to_exception};
@@ -150,20 +151,15 @@ impl Connection {
         Draft::new(record, &self.privacy)
     }
 
-    fn fingerprint(&self, py: Python<'_>, fields: &Bound<'_, Fields>) -> PyResult<String> {
+    fn fingerprint(&self, py: Python<'_>, fields: &Fields) -> PyResult<String> {
         let fingerprint = self
             .client(py)?
-            .fingerprint(&fields.get().fields)
+            .fingerprint(fields)
             .map_err(|error| to_exception(py, &error.into()))?;
         Ok(fingerprint.to_string())
     }
 
-    fn get_verified<'py>(
-        &self,
-        py: Python<'py>,
-        fields: &Bound<'py, Fields>,
-    ) -> PyResult<Bound<'py, PyAny>> {
-        let fields = fields.get().fields.clone();
+    fn get_verified<'py>(&self, py: Python<'py>, fields: Fields) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
             let lookup = client.get(&fields, GetOptions::default()).await?;
             Ok(match lookup {
@@ -179,42 +175,153 @@ impl Connection {
     fn set_attested<'py>(
         &self,
         py: Python<'py>,
-        fields: &Bound<'py, Fields>,
+        fields: Fields,
         output: Vec<u8>,
         ttl: f64,
     ) -> PyResult<Bound<'py, PyAny>> {
-        let fields: FieldsWithParameters = fields.get().fields.clone();
         self.run(py, async move |client: Client| {
-            let ttl = Duration::try_from_secs_f64(ttl).map_err(|error| FieldError {
-                field: "ttl",
-                problem: format!("is invalid: {error}"),
-            })?;
-            let attested = client.set_attested(&fields, output, ttl).await?;
+            let attested = client.set_attested(&fields, output, to_ttl(ttl)?).await?;
             Ok(Recorded::from(attested.recorded))
+        })
+    }
+
+    /// The first half of `get_or_compute`. `outer` has the requests whose computations this call is
+    /// part of.
+    fn begin_computation<'py>(
+        &self,
+        py: Python<'py>,
+        fields: Fields,
+        ttl: f64,
+        flags: (bool, bool, bool),
+        recipient: (Option<String>, Option<String>),
+        outer: Vec<Fields>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let (refresh, sealed, is_best_effort) = flags;
+        let mut options = ComputeOptions::default();
+        options.refresh = refresh;
+        options.wait_for = sealed.then_some(WaitFor::Sealed);
+        (options.decision, options.person) = recipient;
+        if is_best_effort {
+            options.recording = Recording::BestEffort;
+        }
+
+        let mut flights = cache::flights(self.is_async)?;
+        self.run(py, async move |client: Client| {
+            // It would wait for itself.
+            let own = client.fingerprint(&fields)?;
+            if outer
+                .iter()
+                .any(|other| client.fingerprint(other) == Ok(own))
+            {
+                flights = Flights::default();
+            }
+
+            let request = SetItem::new(&fields, [], to_ttl(ttl)?)?;
+            let begun = client.begin_computation(&flights, request, options);
+            Ok(Beginning::from(begun.await?))
+        })
+    }
+
+    fn finish_computation<'py>(
+        &self,
+        py: Python<'py>,
+        computation: &Computation,
+        media_type: String,
+        output: Vec<u8>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let computation = computation.take().expect("invariant: it is finished once");
+        self.run(py, async move |_| {
+            let answer = computation.finish(&media_type, output.into()).await?;
+            Ok(cache::raw_answer(answer))
+        })
+    }
+
+    fn get_as_of<'py>(
+        &self,
+        py: Python<'py>,
+        target: Target,
+        time: Option<String>,
+        entry: Option<u64>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        self.run(py, async move |client: Client| {
+            let moment = match entry {
+                Some(seq) => Moment::After(Seq(seq)),
+                None => Micros::parse_typed(&time.unwrap_or_default())
+                    .map(Moment::At)
+                    .map_err(|error| field_error("time", format!("is invalid: {error}")))?,
+            };
+            target.get_as_of(&client, moment).await
+        })
+    }
+
+    fn recipients<'py>(&self, py: Python<'py>, target: Target) -> PyResult<Bound<'py, PyAny>> {
+        self.run(py, async move |client: Client| {
+            target.recipients(&client).await
         })
     }
 
     fn revoke<'py>(
         &self,
         py: Python<'py>,
-        subject: String,
+        target: Target,
         reason: String,
     ) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
-            let trail = client.auditlog(&subject).await?;
-            let newest = trail.newest_write().map(|(_, write)| write.output_hash);
-            let (Subject::Fingerprint(fingerprint), Some(output)) = (&trail.subject, newest) else {
-                return Err(field_error(
-                    "subject",
-                    format!("is `{subject}`, which has no cached result to revoke"),
-                ));
-            };
+            target.change(&client, Op::CacheRevoke, &reason).await
+        })
+    }
 
-            let options = ChangeOptions::default();
-            let revoked = client
-                .revoke(*fingerprint, output, &reason, options)
-                .await?;
-            Ok(Recorded::from(revoked.recorded))
+    fn reinstate<'py>(
+        &self,
+        py: Python<'py>,
+        target: Target,
+        reason: String,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        self.run(py, async move |client: Client| {
+            target.change(&client, Op::CacheReinstate, &reason).await
+        })
+    }
+
+    fn supersede<'py>(
+        &self,
+        py: Python<'py>,
+        target: Target,
+        successor: Target,
+        reason: String,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        self.run(py, async move |client: Client| {
+            let from = target.fingerprint(&client).await?;
+            let to = successor.fingerprint(&client).await?;
+            let recorded = client.supersede(from, to, &reason, ChangeOptions::default());
+            Ok(Recorded::from(recorded.await?))
+        })
+    }
+
+    fn retire_model<'py>(
+        &self,
+        py: Python<'py>,
+        model: (String, String),
+        successor: (String, String),
+        reason: String,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let from = to_model(model);
+        let to = to_model(successor);
+        self.run(py, async move |client: Client| {
+            let retirement = client.retire_model(&from, &to, &reason, ChangeOptions::default());
+            Ok(cache::raw_retirement(retirement.await?))
+        })
+    }
+
+    fn reinstate_model<'py>(
+        &self,
+        py: Python<'py>,
+        model: (String, String),
+        reason: String,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let model = to_model(model);
+        self.run(py, async move |client: Client| {
+            let entries = client.reinstate_model(&model, &reason, ChangeOptions::default());
+            Ok(entries.await?.into_iter().next().map(Recorded::from))
         })
     }
 
@@ -225,12 +332,14 @@ impl Connection {
         })
     }
 
+    /// Returns the file, and a warning for each cached output that it does not prove.
     fn evidence<'py>(
         &self,
         py: Python<'py>,
         subject: String,
         wait: Option<f64>,
         contents: bool,
+        entry: Option<u64>,
     ) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
             let mut options = AnchorOptions::default();
@@ -239,20 +348,31 @@ impl Connection {
                 .transpose()
                 .map_err(|error| field_error("wait_for_witness", format!("is invalid: {error}")))?;
 
+            let parsed = client.subject(&subject).await?;
+            let entry = entry.map(Seq);
+            if contents && let Subject::Fingerprint(fingerprint) = parsed {
+                let file = client.evidence_with_outputs(fingerprint, entry, Some(&options));
+                let file = file.await?;
+                return Ok((file.render(), candor_client::unproved_outputs(&file, entry)));
+            }
+            if entry.is_some() {
+                let problem = "needs a fingerprint and `contents=True`";
+                return Err(field_error("entry", problem.to_owned()));
+            }
             if contents {
-                let file =
-                    Box::pin(client.evidence_with_contents(&subject, Some(&options))).await?;
-                return Ok(file.render());
+                let file = client.evidence_with_contents(&subject, Some(&options));
+                return Ok((Box::pin(file).await?.render(), Vec::new()));
             }
 
-            let trail = client.case_trail(&client.subject(&subject).await?).await?;
+            let trail = client.case_trail(&parsed).await?;
             let evidence = trail.evidence(&[]).map_err(|error| {
                 field_error(
                     "subject",
                     format!("has no evidence (is it recorded and sealed?): {error}"),
                 )
             })?;
-            Ok(client.anchor_evidence(evidence, &options).await?.render())
+            let file = client.anchor_evidence(evidence, &options).await?;
+            Ok((file.render(), Vec::new()))
         })
     }
 
@@ -680,6 +800,15 @@ impl<'py> IntoPyObject<'py> for Outcome {
                 .into_any()),
         }
     }
+}
+
+fn to_ttl(seconds: f64) -> Result<Duration, FieldError> {
+    Duration::try_from_secs_f64(seconds)
+        .map_err(|error| FieldError::new("ttl", format!("is invalid: {error}")))
+}
+
+fn to_model((name, version): (String, String)) -> Model {
+    Model { name, version }
 }
 
 /// The entries of the included candidates, and of the excluded ones.

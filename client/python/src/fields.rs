@@ -1,7 +1,11 @@
 //! The fields that identify an inference in the cache.
 
-use candor_client::{FieldsWithParameters, FingerprintFields, Parameters};
-use candor_ledger::fingerprint::FieldError;
+use candor_client::{
+    self as sdk, FieldsWithParameters, Parameters, ResultOnlyFields, SemanticFields,
+};
+use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_ledger::entry::SemanticMatch;
+use candor_ledger::fingerprint::{FieldError, FingerprintFields};
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyDict, PyFloat, PyInt, PyString};
 
@@ -9,9 +13,22 @@ use crate::errors::field_exception;
 
 /// The cache key of an inference: its model, prompt and parameters. Requests that differ in any
 /// field never share a result.
-#[pyclass(frozen, module = "candor")]
-pub(crate) struct Fields {
-    pub(crate) fields: FieldsWithParameters,
+#[pyclass(frozen, from_py_object, module = "candor")]
+#[derive(Clone)]
+pub(crate) struct Fields(Pattern);
+
+#[derive(Clone)]
+enum Pattern {
+    Exact(FieldsWithParameters),
+    Semantic(SemanticFields),
+    ResultOnly(ResultOnlyFields),
+}
+
+/// The prompt that was asked in place of a canonical one.
+#[derive(FromPyObject)]
+enum Original {
+    Fields(Fields),
+    Text(String),
 }
 
 #[pymethods]
@@ -26,7 +43,7 @@ impl Fields {
     ) -> PyResult<Self> {
         let fields = FieldsWithParameters::of_request(body, model_version, hardware_class)
             .map_err(|error| field_exception(py, error))?;
-        Ok(Self { fields })
+        Ok(Self(Pattern::Exact(fields)))
     }
 
     /// Builds the key from a dict of the seven standard fields and any further parameters.
@@ -56,7 +73,49 @@ impl Fields {
         }
 
         fields.parameters = parameters;
-        Ok(Self { fields })
+        Ok(Self(Pattern::Exact(fields)))
+    }
+
+    /// Builds a key that says nothing about the input.
+    #[staticmethod]
+    fn result_only(
+        py: Python<'_>,
+        computation_type: String,
+        model_version: String,
+        hardware_class: String,
+        values: &Bound<'_, PyDict>,
+    ) -> PyResult<Self> {
+        let mut parameters = Parameters::new();
+        for (name, value) in values.iter() {
+            parameters = with_parameter(py, parameters, &name.extract::<String>()?, &value)?;
+        }
+
+        Ok(Self(Pattern::ResultOnly(ResultOnlyFields {
+            model_version,
+            computation_type,
+            parameters,
+            hardware_class,
+        })))
+    }
+
+    /// Makes this the key of a canonical prompt.
+    fn semantic(&self, py: Python<'_>, original: Original, similarity: String) -> PyResult<Self> {
+        let not_exact = |field| {
+            let problem = "must be the key of one prompt, such as from `request_fields`";
+            field_exception(py, FieldError::new(field, problem))
+        };
+        let Pattern::Exact(canonical) = self.0.clone() else {
+            return Err(not_exact("canonical"));
+        };
+
+        let original = match original {
+            Original::Text(text) => TaggedDigest::sha3(sha3_256(text.as_bytes())).to_string(),
+            Original::Fields(Self(Pattern::Exact(exact))) => exact.fields.prompt_hash,
+            Original::Fields(_) => return Err(not_exact("original")),
+        };
+        Ok(Self(Pattern::Semantic(
+            canonical.semantic(original, similarity),
+        )))
     }
 
     /// The former name of `from_request`.
@@ -77,12 +136,37 @@ impl Fields {
     }
 
     fn __repr__(&self) -> String {
-        let FingerprintFields {
-            model_name,
-            model_version,
-            ..
-        } = &self.fields.fields;
-        format!("Fields(model_name={model_name:?}, model_version={model_version:?}, ...)")
+        let fields = match &self.0 {
+            Pattern::Exact(exact) => &exact.fields,
+            Pattern::Semantic(semantic) => &semantic.canonical.fields,
+            Pattern::ResultOnly(fields) => {
+                return format!(
+                    "Fields(computation_type={:?}, ...)",
+                    fields.computation_type
+                );
+            }
+        };
+        format!(
+            "Fields(model_name={:?}, model_version={:?}, ...)",
+            fields.model_name, fields.model_version
+        )
+    }
+}
+
+impl sdk::Fields for Fields {
+    fn to_fingerprint_fields(&self) -> Result<FingerprintFields, FieldError> {
+        match &self.0 {
+            Pattern::Exact(fields) => fields.to_fingerprint_fields(),
+            Pattern::Semantic(fields) => fields.to_fingerprint_fields(),
+            Pattern::ResultOnly(fields) => fields.to_fingerprint_fields(),
+        }
+    }
+
+    fn semantic_match(&self) -> Result<Option<SemanticMatch>, FieldError> {
+        match &self.0 {
+            Pattern::Semantic(fields) => fields.semantic_match(),
+            _ => Ok(None),
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 use pyo3::prelude::*;
 
 mod buffer;
+mod cache;
 mod call;
 mod cases;
 mod connection;
@@ -23,6 +24,8 @@ mod termination;
 mod _candor {
     #[pymodule_export]
     use crate::buffer::Buffer;
+    #[pymodule_export]
+    use crate::cache::Computation;
     #[pymodule_export]
     use crate::call::{Call, Completions};
     #[pymodule_export]

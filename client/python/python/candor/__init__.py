@@ -10,6 +10,7 @@
 """
 
 from candor._buffered import BufferedClient, SpoolStatus
+from candor._cache import PastResult, Retirement
 from candor._candor import VERSION as _VERSION
 from candor._candor import AuditTrail, Fields, Recorded
 from candor._client import AsyncClient, Client
@@ -25,7 +26,13 @@ from candor._erasure import (
 )
 from candor._logger import AIAuditLogger, AuditEntry, UnrecordedEntry
 from candor._models import RecordedModel
-from candor._requests import HARDWARE_UNDISCLOSED, Record, request_fields
+from candor._requests import (
+    HARDWARE_UNDISCLOSED,
+    Record,
+    request_fields,
+    result_only_fields,
+    semantic_fields,
+)
 from candor._verify import Text, Verdict, verify
 from candor.errors import (
     CandorError,
@@ -70,12 +77,14 @@ __all__ = [
     "Misbehaviour",
     "NotRecorded",
     "OutcomeUnknown",
+    "PastResult",
     "Record",
     "Recorded",
     "RecordedModel",
     "Refused",
     "Rejected",
     "Remaining",
+    "Retirement",
     "SpoolError",
     "SpoolFull",
     "SpoolStatus",
@@ -87,5 +96,7 @@ __all__ = [
     "WaitingErasure",
     "current_decision",
     "request_fields",
+    "result_only_fields",
+    "semantic_fields",
     "verify",
 ]

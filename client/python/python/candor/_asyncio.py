@@ -42,6 +42,8 @@ async def wait(call: Call) -> Any:
         return call.result()
     finally:
         call.cancel()
+        # A traceback keeps this frame, and others may be waiting for what the call holds.
+        del call
         del waiters.futures[call_id]
         if not waiters.futures:
             _waiters.pop(loop, None)

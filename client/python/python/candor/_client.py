@@ -2,20 +2,15 @@
 
 from __future__ import annotations
 
-import atexit
-import logging
-import os
-import weakref
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from datetime import timedelta
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
 from candor._aliases import keyword_alias
-from candor._candor import AuditTrail, Connection, Draft, Recorded, SearchPage
+from candor._cache import AsyncCache, Cache
+from candor._candor import AuditTrail, Draft, Recorded, SearchPage
 from candor._columns import is_column, to_column
 from candor._decision_frame import DecisionFrame
-from candor._disabled import DisabledConnection, is_disabled
 from candor._erasure import (
     Candidates,
     Erasure,
@@ -29,216 +24,29 @@ from candor._erasure import (
 from candor._frames import FrameBuilder, to_roles
 from candor._outcomes import to_outcomes
 from candor._recent import forget_persons
-from candor._redirection import Redirection
 from candor._requests import (
-    FieldsLike,
     Identifier,
     Record,
     TimeBound,
     to_bound,
-    to_bytes,
-    to_endpoint,
-    to_fields,
     to_record,
-    to_seconds,
     to_version,
 )
-from candor._retries import Unconfirmed
 from candor._rows import all_recorded, to_records
 from candor._values import invalid, to_identifier
 from candor._warnings import warn
 from candor.errors import CandorError
 
-_Self = TypeVar("_Self", bound="_Base")
+_Self = TypeVar("_Self", bound="AsyncClient")
 
 
-class _Base:
-    _is_async: bool
-    _is_disabled = False
-    _opened: Connection | None = None
-    _running_test: Redirection | None = None
-
-    def __init__(
-        self,
-        address: str | None = None,
-        *,
-        config: str | os.PathLike[str] | None = None,
-        timeout: float | None = None,
-    ) -> None:
-        """Reads the configuration. The first call opens the connection.
-
-        Args:
-            address: A node to try before the configured ones, such as `candor://host:7401`. The
-                schemes `candors`, `grpcs` and `https` use TLS.
-            config: The path of a `client.toml`, or of an existing local ledger. Defaults to
-                `$CANDOR_CONFIG`, then `.candor-dev/client.toml`. This file names the trusted keys,
-                so a server cannot choose them.
-            timeout: The time limit of each call, in seconds.
-
-        Raises:
-            ConfigError: The configuration is missing or invalid.
-        """
-        self._connect(address, None if config is None else Path(config), timeout)
-
-    @classmethod
-    def open(
-        cls: type[_Self], directory: str | os.PathLike[str], *, timeout: float | None = None
-    ) -> _Self:
-        """Opens or creates the ledger in a directory, with nothing started beforehand.
-
-        Processes that open the same directory share its ledger. Its server runs in the background
-        until the last of them has closed its client or has ended.
-
-        Raises:
-            ConfigError: The directory holds other files, or the server cannot start.
-        """
-        client = cls.__new__(cls)
-        client._connect(None, Path(directory).expanduser().absolute(), timeout, create=True)
-        return client
-
-    def _connect(
-        self,
-        address: str | None,
-        config: Path | None,
-        timeout: float | None,
-        *,
-        create: bool = False,
-    ) -> None:
-        self._configure((address, config, timeout))
-        self._open(create)
-        if self._running_test is not None:
-            self._running_test.own_clients.add(self)
-
-    def _configure(self, arguments: tuple[str | None, Path | None, float | None]) -> None:
-        self._arguments = arguments
-        self._unconfirmed = Unconfirmed()
-        self._is_disabled = is_disabled()
-
-    def _open(self, create: bool) -> Connection:
-        address, config, timeout = self._arguments
-        if self._is_disabled:
-            self._opened = cast(Connection, DisabledConnection(self._is_async))
-            return self._opened
-
-        self._opened = Connection(config, to_endpoint(address), timeout, self._is_async, create)
-        if self._opened.directory is not None:
-            _local_clients.add(self)
-            # A copy may be unpickled in another working directory.
-            self._arguments = (address, config and config.absolute(), timeout)
-        return self._opened
-
-    @property
-    def _redirection(self) -> Redirection | None:
-        test = self._running_test
-        return test if test is not None and test.applies_to(self, self._arguments[1]) else None
-
-    @property
-    def _connection(self) -> Connection:
-        if (test := self._redirection) is not None:
-            return test.connection(self._is_async)
-        return self._own_connection
-
-    @property
-    def _own_connection(self) -> Connection:
-        """A copy that was unpickled on another machine uses the ledger that is configured there."""
-        if self._opened is not None:
-            return self._opened
-
-        _, config, timeout = self._arguments
-        if config is not None and not config.exists() and os.environ.get("CANDOR_CONFIG"):
-            logging.getLogger("candor").warning("%s does not exist: using $CANDOR_CONFIG", config)
-            self._arguments = (None, None, timeout)
-        return self._open(create=False)
-
-    @property
-    def _is_local(self) -> bool:
-        """A script or a test reads what it has just written, so reads of a local ledger wait."""
-        return self._connection.directory is not None
-
-    @property
-    def is_disabled(self) -> bool:
-        """Whether this client records nothing, because `$CANDOR_DISABLED` was set at its start."""
-        return self._is_disabled and self._redirection is None
-
-    def __getstate__(self) -> tuple[str | None, Path | None, float | None]:
-        """Pickles only the constructor arguments, so a copy opens its own connection."""
-        if (test := self._redirection) is not None:
-            return None, test.directory, None
-        return self._arguments
-
-    def __setstate__(self, arguments: tuple[str | None, Path | None, float | None]) -> None:
-        self._configure(arguments)
-        if self._redirection is None:
-            self._open(create=False)
-
-    def __repr__(self) -> str:
-        if self.is_disabled:
-            return f"{type(self).__name__}(disabled)"
-        endpoints = self._connection.endpoints
-        return f"{type(self).__name__}(tenant={self.tenant!r}, endpoints={endpoints!r})"
-
-    def __enter__(self: _Self) -> _Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-    def close(self) -> None:
-        """Releases the connections once the calls in flight end. A later call reconnects."""
-        if self._opened is not None:
-            self._opened.close()
-
-    @property
-    def tenant(self) -> str:
-        """The tenant that this client acts for."""
-        return self._connection.tenant
-
-    def fingerprint(self, fields: FieldsLike) -> str:
-        """Returns the fingerprint under which the result for `fields` is cached."""
-        return self._connection.fingerprint(to_fields(fields))
-
-
-_local_clients: weakref.WeakSet[_Base] = weakref.WeakSet()
-
-
-@atexit.register
-def _close_local_clients() -> None:
-    """Waits for the servers to end, so that the next command can copy their directories."""
-    for client in list(_local_clients):
-        client.close()
-
-
-class Client(_Base):
+class Client(Cache):
     """A client that verifies responses against the keys in its trust policy.
 
     It is thread-safe, can be pickled, and keeps working after a fork.
     """
 
     _is_async = False
-
-    def get_verified(self, fields: FieldsLike) -> Any:
-        """Returns the verified cached result for `fields`, or `None` on a miss.
-
-        The result is a `str` if it was stored as text, and `bytes` otherwise. Every lookup is
-        recorded in the ledger.
-        """
-        return self._connection.get_verified(to_fields(fields))
-
-    def set_attested(
-        self, fields: FieldsLike, output: str | bytes, ttl: float | timedelta
-    ) -> Recorded:
-        """Caches `output` for `ttl` seconds, and waits until its entry is sealed.
-
-        Raises:
-            Conflict: A different output is already cached for `fields`.
-        """
-        call = self._connection.set_attested(to_fields(fields), to_bytes(output), to_seconds(ttl))
-        return cast(Recorded, call)
-
-    def revoke(self, fields: FieldsLike | str, reason: str) -> Recorded:
-        """Revokes the newest cached result for `fields`, or for a fingerprint string."""
-        subject = fields if isinstance(fields, str) else self.fingerprint(fields)
-        return cast(Recorded, self._connection.revoke(subject, reason))
 
     def auditlog(self, subject: str) -> AuditTrail:
         """Returns the verified history of a subject.
@@ -250,19 +58,25 @@ class Client(_Base):
         return cast(AuditTrail, self._connection.auditlog(subject))
 
     def evidence(
-        self, subject: str, *, contents: bool = False, wait_for_witness: float | None = None
+        self,
+        subject: str,
+        *,
+        contents: bool = False,
+        wait_for_witness: float | None = None,
+        entry: int | None = None,
     ) -> str:
         """Returns an evidence file about a subject, with witnessed heads and time stamps.
 
         With `contents`, the file also proves the prompts, responses and reasons. Anyone who has it
-        can read them, and the ledger records the export. `candor.verify` checks the file.
+        can read them, and the ledger records the export. `candor.verify` checks the file. For a
+        fingerprint, the contents are its outputs, or only that of the write or hit `entry`.
 
         With `wait_for_witness`, waits that many seconds for witnesses to cosign the subject's
         entries, and then raises `Unavailable`.
         """
         if self._is_local:
             self._connection.read_barrier()
-        return cast(str, self._connection.evidence(subject, wait_for_witness, contents))
+        return _to_evidence(self._connection.evidence(subject, wait_for_witness, contents, entry))
 
     @keyword_alias("says", "fields")
     def add(
@@ -566,7 +380,7 @@ class DeferredClient(Client):
         self._configure(arguments)
 
 
-class AsyncClient(_Base):
+class AsyncClient(AsyncCache):
     """The `asyncio` version of `Client`. Its calls can run concurrently and be cancelled."""
 
     _is_async = True
@@ -577,22 +391,6 @@ class AsyncClient(_Base):
     async def __aexit__(self, *_: object) -> None:
         self.close()
 
-    async def get_verified(self, fields: FieldsLike) -> Any:
-        """See `Client.get_verified`."""
-        return await self._connection.get_verified(to_fields(fields))
-
-    async def set_attested(
-        self, fields: FieldsLike, output: str | bytes, ttl: float | timedelta
-    ) -> Recorded:
-        """See `Client.set_attested`."""
-        call = self._connection.set_attested(to_fields(fields), to_bytes(output), to_seconds(ttl))
-        return cast(Recorded, await call)
-
-    async def revoke(self, fields: FieldsLike | str, reason: str) -> Recorded:
-        """See `Client.revoke`."""
-        subject = fields if isinstance(fields, str) else self.fingerprint(fields)
-        return cast(Recorded, await self._connection.revoke(subject, reason))
-
     async def auditlog(self, subject: str) -> AuditTrail:
         """See `Client.auditlog`."""
         if self._is_local:
@@ -600,12 +398,18 @@ class AsyncClient(_Base):
         return cast(AuditTrail, await self._connection.auditlog(subject))
 
     async def evidence(
-        self, subject: str, *, contents: bool = False, wait_for_witness: float | None = None
+        self,
+        subject: str,
+        *,
+        contents: bool = False,
+        wait_for_witness: float | None = None,
+        entry: int | None = None,
     ) -> str:
         """See `Client.evidence`."""
         if self._is_local:
             await self._connection.read_barrier()
-        return cast(str, await self._connection.evidence(subject, wait_for_witness, contents))
+        call = self._connection.evidence(subject, wait_for_witness, contents, entry)
+        return _to_evidence(await call)
 
     @keyword_alias("says", "fields")
     async def add(
@@ -810,6 +614,13 @@ class AsyncClient(_Base):
         outcomes = await self._connection.add(converted, attempts, sealed, deduplicate)
         self._unconfirmed.update(converted, attempts, outcomes)
         return cast("list[Recorded | CandorError]", outcomes)
+
+
+def _to_evidence(raw: tuple[str, list[str]]) -> str:
+    text, warnings = raw
+    for message in warnings:
+        warn(message)
+    return text
 
 
 def _hold_record(subject: Identifier, action: str, approver: str, reason: str | None) -> Record:

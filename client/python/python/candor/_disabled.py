@@ -90,6 +90,9 @@ class DisabledConnection:
     def get_verified(self, *_: object) -> Any:
         return self._respond(None)
 
+    def begin_computation(self, *_: object) -> Any:
+        return self._respond(None)
+
     def set_attested(self, *_: object) -> Any:
         return self._respond(NotRecorded())
 

@@ -16,8 +16,8 @@ class Remaining:
 
     subject: str
     reason: str
-    """`legal_hold`, `other_person`, `other_role`, `unattributed`, `shared_piece`, `exported` or
-    `permanent`."""
+    """`legal_hold`, `other_person`, `other_role`, `unattributed`, `shared_piece`, `exported`,
+    `earlier_output` or `permanent`."""
     description: str
 
 

@@ -80,6 +80,30 @@ def request_fields(
     return Fields.from_request(body, model_version, hardware_class)
 
 
+def semantic_fields(canonical: FieldsLike, original: FieldsLike | str, similarity: float) -> Fields:
+    """Builds the key under which similar prompts share the output of one canonical prompt.
+
+    `original` is the prompt that was asked, or its key. Its hash and your measure of its
+    `similarity`, to six decimals, are recorded with every write and hit.
+    """
+    asked = original if isinstance(original, str) else to_fields(original)
+    return to_fields(canonical).semantic(asked, f"{float(similarity):.6f}")
+
+
+def result_only_fields(
+    computation_type: str,
+    model_version: str | int,
+    hardware_class: str = HARDWARE_UNDISCLOSED,
+    **parameters: str | int | float | bool,
+) -> Fields:
+    """Builds the key of a computation whose input must not be recorded, not even as a hash.
+
+    Its outputs are stored for audits. No lookup returns them.
+    """
+    version = to_version(model_version)
+    return Fields.result_only(computation_type, version, hardware_class, parameters)
+
+
 def to_fields(fields: FieldsLike) -> Fields:
     """Converts a mapping to `Fields`."""
     return fields if isinstance(fields, Fields) else Fields.from_dict(dict(fields))

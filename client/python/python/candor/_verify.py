@@ -52,6 +52,8 @@ def verify(
     subject: str | None = None,
     tenant: str | None = None,
     require: str | Iterable[str] = (),
+    request: str | os.PathLike[str] | None = None,
+    tenant_key: str | os.PathLike[str] | None = None,
 ) -> Verdict:
     """Verifies evidence, a report or any other file of Candor, with public keys alone.
 
@@ -61,6 +63,8 @@ def verify(
         subject: What the file must be about, such as `decision:loan-17`.
         tenant: The tenant that it must be about.
         require: `complete`, `contents`, or both.
+        request: For a cached result, the path of the JSON body or the prompt that it must answer.
+        tenant_key: The path of an auditor's key, which `request` needs if the tenant has keys.
 
     Raises:
         Unproven: The file is not proved. Its `code` is `TAMPERED`, `COULD_NOT_CHECK` or
@@ -77,6 +81,10 @@ def verify(
         command.append(f"--subject={subject}")
     if tenant is not None:
         command.append(f"--tenant={tenant}")
+    if request is not None:
+        command.append(f"--request={os.fspath(request)}")
+    if tenant_key is not None:
+        command.append(f"--tenant-key={os.fspath(tenant_key)}")
 
     path, data = ("-", file) if isinstance(file, bytes) else (os.path.abspath(file), b"")
     done = subprocess.run([*command, path], input=data, capture_output=True, check=False)

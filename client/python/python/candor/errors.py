@@ -15,9 +15,11 @@ class CandorError(Exception):
         request_id: The ID of the request, if its outcome is unknown.
         erasure: If an erasure failed after it had begun, the `Erasure` with what it did. It is not
             pickled, but the message has its summary.
+        output: If `get_or_compute` failed after the computation, its output. It is not pickled.
     """
 
     erasure: Any = None
+    output: Any = None
 
     def __init__(
         self, message: str, code: str = "", fault: str = "caller", request_id: str | None = None

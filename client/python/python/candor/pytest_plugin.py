@@ -7,7 +7,8 @@ from contextlib import closing
 
 import pytest
 
-from candor._client import Client, _Base
+from candor._base import BaseClient
+from candor._client import Client
 from candor._destination import Destination
 from candor._disabled import DISABLED_VARIABLE
 from candor._redirection import Redirection
@@ -26,7 +27,7 @@ def candor_client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
         patch.setenv("CANDOR_CONFIG", str(directory))
 
         redirection = Redirection(directory, tmp_path_factory.getbasetemp())
-        patch.setattr(_Base, "_running_test", redirection)
+        patch.setattr(BaseClient, "_running_test", redirection)
         with Client.open(directory) as client, closing(redirection):
             patch.setattr(Destination, "_test_client", client)
             yield client
