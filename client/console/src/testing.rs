@@ -180,7 +180,7 @@ impl Ledger {
         assert!(
             matches!(
                 outcomes[..],
-                [Outcome::Answered(_) | Outcome::ContentRead(_)]
+                [Outcome::Answered(_) | Outcome::ContentRead(_) | Outcome::Hit(_)]
             ),
             "{outcomes:?}"
         );

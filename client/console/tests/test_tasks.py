@@ -483,7 +483,7 @@ class Tasks(BrowserTest):
         with page.expect_download() as download:
             page.get_by_role("link", name=re.compile("CSV")).click()
         rows = [row.split(",") for row in download.value.path().read_text().splitlines()]
-        self.assertEqual([row[1] for row in rows], ["served_to", "console", "viewer"])
+        self.assertEqual([row[1] for row in rows], ["served_to", "console", "viewer", "console"])
         self.assert_accessible(page, "cached-answer")
 
         form = page.locator("form[action$=revoke]")

@@ -13,7 +13,7 @@ use crate::sql::names::with_typed_names;
 use crate::sql::saved::SavedQuery;
 
 /// The maximum number of rows displayed.
-const DISPLAYED_MAX: usize = 200;
+pub(crate) const DISPLAYED_MAX: usize = 200;
 
 /// The maximum number of rows fetched and counted.
 pub(crate) const COUNTED_MAX: usize = 1_000;

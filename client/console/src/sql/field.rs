@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use candor_ledger::entry::Entry;
+use candor_ledger::entry::{Body, Entry, Write};
 use candor_records::view::{Record, value_text};
 use datafusion::arrow::array::{AsArray as _, StringArray};
 use datafusion::arrow::datatypes::DataType;
@@ -44,5 +44,21 @@ pub(crate) fn field(line: &str, path: &str) -> Option<String> {
     }
 
     let entry = Entry::parse(line.as_bytes()).ok()?;
+    if let Body::Write(write) = &entry.body {
+        return write_field(write, path);
+    }
     Some(value_text(Record::of(&entry)?.field(path)?).into_owned())
+}
+
+/// Returns a token count of a cached result, or a field of its fingerprint.
+fn write_field(write: &Write, name: &str) -> Option<String> {
+    match name {
+        "input_tokens" => Some(write.told.input_tokens?.to_string()),
+        "output_tokens" => Some(write.told.output_tokens?.to_string()),
+        _ => {
+            let mut fields = write.fields.fields().into_iter();
+            let (_, value) = fields.find(|(other, _)| *other == name)?;
+            Some(value.to_owned())
+        }
+    }
 }

@@ -102,6 +102,7 @@ pub(crate) struct Tables {
     unapproved_loaded: OnceCell<()>,
     expired_loaded: OnceCell<()>,
     reads_loaded: OnceCell<()>,
+    sdk_cache_loaded: OnceCell<()>,
     /// A trait object, because the compiler would otherwise walk through all of the engine's types
     /// for each future that holds the tables, to prove that it is `Send`.
     context: Box<dyn Borrow<SessionContext> + Send + Sync>,
@@ -227,6 +228,7 @@ impl Engine {
             unapproved_loaded: OnceCell::new(),
             expired_loaded: OnceCell::new(),
             reads_loaded: OnceCell::new(),
+            sdk_cache_loaded: OnceCell::new(),
             context: Box::new(context),
             limits: self.limits,
             permits: Arc::clone(&self.permits),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use candor_ledger::escape::escaped;
+use candor_records::file::spreadsheet::{escape_formula, keep_text};
 use clap::ValueEnum;
 use datafusion::arrow::array::{Array as _, ArrayRef, AsArray as _, RecordBatch, StringArray};
 use datafusion::arrow::compute::cast;
@@ -14,9 +15,6 @@ use datafusion::arrow::datatypes::{DataType, Field, Schema};
 use datafusion::arrow::json::LineDelimitedWriter;
 use datafusion::arrow::util::pretty::pretty_format_batches;
 use parquet::arrow::ArrowWriter;
-
-/// A spreadsheet shows longer numbers with an exponent.
-const SPREADSHEET_DIGITS_MAX: usize = 11;
 
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum Format {
@@ -102,25 +100,6 @@ pub(crate) fn spreadsheet(batches: &[RecordBatch]) -> anyhow::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Like [`escape_formula`], and also keeps a spreadsheet from changing a text such as `007`, `3.10`
-/// or `1-2` into a number or a date. Only digits and separators ever get inside the quotes.
-fn keep_text(text: &str) -> String {
-    let is_numeric = text.starts_with(|char: char| char.is_ascii_digit())
-        && text
-            .bytes()
-            .all(|byte| byte.is_ascii_digit() || b".-/:eE".contains(&byte));
-
-    let is_unchanged = text.len() <= SPREADSHEET_DIGITS_MAX
-        && text
-            .parse()
-            .is_ok_and(|number: f64| number.to_string() == text);
-    if is_numeric && !is_unchanged {
-        format!("=\"{text}\"")
-    } else {
-        escape_formula(text)
-    }
-}
-
 /// Applies `change` to every string value, to escape text for a terminal or a spreadsheet.
 fn map_strings(
     batch: &RecordBatch,
@@ -151,13 +130,4 @@ fn map_strings(
 
     let schema = Arc::new(Schema::new(fields));
     Ok(RecordBatch::try_new(schema, columns)?)
-}
-
-/// Escapes text that a spreadsheet would treat as a formula.
-fn escape_formula(text: &str) -> String {
-    if text.starts_with(['=', '+', '-', '@', '\t', '\r']) {
-        format!("'{text}")
-    } else {
-        text.to_owned()
-    }
 }

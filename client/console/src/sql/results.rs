@@ -19,6 +19,7 @@ use crate::replica::rows::times;
 
 const EXPIRED: &str = "expired_numbers";
 const READS: &str = "record_reads";
+const SDK_CACHE: &str = "sdk_cache";
 const REVIEWS: &str = "case_reviews";
 const REQUIRED: &str = "required_reviews";
 const UNAPPROVED: &str = "unapproved_uses";
@@ -51,6 +52,11 @@ impl Tables {
                 .get_or_try_init(|| Box::pin(self.load_reads()))
                 .await?;
         }
+        if sql.contains(SDK_CACHE) {
+            self.sdk_cache_loaded
+                .get_or_try_init(|| Box::pin(self.load_sdk_cache()))
+                .await?;
+        }
         if sql.contains(EXPIRED) {
             self.expired_loaded
                 .get_or_try_init(|| async { block_in_place(|| self.load_expired()) })
@@ -66,6 +72,12 @@ impl Tables {
     ) -> anyhow::Result<()> {
         let mut summaries = self.summaries.lock().await;
         summaries.replay_results(&self.snapshot, apply).await
+    }
+
+    async fn load_sdk_cache(&self) -> anyhow::Result<()> {
+        let view = self.context().sql(include_str!("sdk_cache.sql")).await?;
+        self.context().register_table(SDK_CACHE, view.into_view())?;
+        Ok(())
     }
 
     async fn load_reviews(&self) -> anyhow::Result<()> {

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use candor_ledger::batch_read::{self, view_request_id};
 use candor_ledger::contents::export_request_id;
-use candor_ledger::digest::sha3_256;
-use candor_ledger::entry::Subject;
+use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_ledger::entry::{Metadata, Subject};
+use candor_ledger::fingerprint::{ExactFields, FingerprintFields};
 use candor_ledger::ids::Seq;
-use candor_ledger::rules::{Operation, ReadContent};
+use candor_ledger::rules::{Get, Operation, ReadContent, Set};
 use candor_test_support::mock::TENANT;
 use serde_json::json;
 
@@ -134,6 +135,63 @@ fn params<'p>(pairs: impl IntoIterator<Item = &'p str>) -> Vec<(String, String)>
         .map(|pair| pair.split_once('=').unwrap())
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect()
+}
+
+#[test]
+fn savings_count_each_hit_of_an_sdk_once() {
+    with_ledger(async |ledger| {
+        for parameters in ["{}", r#"{"candor_api":"chat"}"#] {
+            let fields = FingerprintFields::Exact(ExactFields {
+                model_name: "llm".to_owned(),
+                model_version: "1".to_owned(),
+                prompt_hash: TaggedDigest::sha3([1; 32]).to_string(),
+                temperature: String::new(),
+                top_p: String::new(),
+                system_prompt_hash: String::new(),
+                hardware_class: "cpu".to_owned(),
+                parameters: parameters.to_owned(),
+            });
+            let get = Get {
+                fingerprint: fields.fingerprint(),
+                semantic: None,
+            };
+            let set = Set {
+                fields,
+                output_hash: [2; 32],
+                output_len: 1,
+                media_type: "text/plain".to_owned(),
+                ttl_ms: 60_000,
+                told: Metadata {
+                    input_tokens: Some(1000),
+                    output_tokens: Some(100),
+                    ..Metadata::default()
+                },
+                semantic: None,
+            };
+            ledger.request(TENANT, "service", Operation::Set(Box::new(set)));
+
+            // Only the first of three hits has a record.
+            let first = ledger.end().0;
+            for _ in 0..3 {
+                ledger.request(TENANT, "service", Operation::Get(get.clone()));
+            }
+            ledger.add(json!({
+                "id": "c", "kind": "inference", "model": "llm", "served_from": "exact",
+                "read_seq": first, "tokens_saved": {"input": 1000, "output": 100},
+            }));
+        }
+
+        // A gateway's hit without a record was no call.
+        let tables = tables(&ledger.replica().await).await;
+        let query = saved::find("savings").unwrap();
+        let prices = params(["input=1000", "output=10000"]);
+        let bound = query.bind(&ledger.client, &prices).await.unwrap();
+        let result = tables.query(query.sql, bound, None).await.unwrap();
+        assert_eq!(
+            rows(&result, "calls,from_the_cache,paid,saved"),
+            ["5,4,2.0,8.0"]
+        );
+    });
 }
 
 #[test]

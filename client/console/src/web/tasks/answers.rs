@@ -7,10 +7,12 @@ use askama::Template;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
-use candor_client::{ChangeOptions, Client, Search};
+use candor_client::{ChangeOptions, Client, Delivery, Search};
+use candor_ledger::contents::is_export;
 use candor_ledger::entry::{Body, Entry, Model, Subject};
 use candor_ledger::fingerprint::{Fingerprint, name_problem};
 use candor_ledger::ids::Seq;
+use candor_records::file::spreadsheet;
 use candor_records::schema::field;
 use candor_records::view::Record;
 use candor_runtime::now;
@@ -18,14 +20,12 @@ use futures::future::try_join_all;
 use serde::Deserialize;
 
 use super::{count, escape_text, format_thousands, time};
-use crate::reports::table::{COUNTED_MAX, Table};
+use crate::reports::table::{Cell, DISPLAYED_MAX, Table};
 use crate::sql::Tables;
-use crate::sql::output::csv;
 use crate::web::Shared;
 use crate::web::error::{PageError, describe_error, render};
 use crate::web::form::invalid;
-use crate::web::frame::Frame;
-use crate::web::queries::{file, spreadsheet};
+use crate::web::queries::file;
 use crate::web::session::User;
 use crate::web::status::Status;
 use crate::web::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
@@ -52,19 +52,8 @@ const REASONS: [(&str, &str); 5] = [
 const CHANGES: &str =
     "('cache.write', 'cache.revoke', 'cache.reinstate', 'cache.supersede', 'cache.expire')";
 
-/// Joins each hit with the call that it served, if a gateway recorded one.
-const SERVED_SQL: &str = "
-    SELECT h.time, h.actor AS served_to, c.caller, c.decision, substr(c.person, strpos(c.person, ':') + 1, 12) AS pseudonym,
-      c.served_from AS match, h.seq AS entry, h.stored_in
-    FROM (
-      SELECT seq, time, op, actor, MAX(CASE WHEN op = 'cache.write' THEN seq END) OVER (ORDER BY seq) AS stored_in
-      FROM entries WHERE subject = $subject AND op IN ('cache.write', 'cache.read_hit')
-    ) AS h
-    LEFT JOIN (
-      SELECT field(line, 'read_seq') AS read_seq, field(line, 'gateway_caller') AS caller, actor, decision, person, served_from
-      FROM calls WHERE served_from IN ('exact', 'semantic') AND line LIKE $pattern
-    ) AS c ON c.read_seq = CAST(h.seq AS VARCHAR) AND c.actor = h.actor
-    WHERE h.op = 'cache.read_hit' ORDER BY h.seq DESC";
+/// The page itself lists the recipients of an answer with up to this many hits.
+const HITS_LISTED_MAX: u64 = 1_000;
 
 #[derive(Template)]
 #[template(path = "tasks/answers.html")]
@@ -80,7 +69,8 @@ pub(super) struct CachedAnswers {
 struct AnswerPage {
     outcome: Option<Outcome>,
     answer: CachedOutput,
-    served: Table,
+    /// `None` if there are too many to list.
+    served: Option<Table>,
     history: Vec<AnswerEvent>,
     guard: HiddenFields,
     as_of: String,
@@ -89,6 +79,7 @@ struct AnswerPage {
 /// A fingerprint's latest output.
 struct CachedOutput {
     fingerprint: String,
+    write_seq: Seq,
     output: String,
     model: Model,
     case: Option<String>,
@@ -167,40 +158,79 @@ pub(super) async fn page(
     let client = &user.client;
     let tables = &view.tables;
     let hex = fingerprint.to_hex();
-    let sql_params = vec![
-        ("subject".to_owned(), fingerprint.to_string()),
-        ("pattern".to_owned(), format!("%{hex}%")),
-    ];
 
-    if let Some(format) = params.format {
-        let served = tables.query(SERVED_SQL, sql_params, None).await?;
-        let name = format!("served-{hex:.12}");
-        if format == "excel" {
-            return Ok(spreadsheet(&served, &name)?);
-        }
-        let name = format!("{name}.csv");
-        return Ok(file(csv(&served)?, "text/csv; charset=utf-8", &name));
+    if params.format.is_some() {
+        let deliveries = client.recipients(fingerprint).await?;
+        let csv = spreadsheet::write(Delivery::COLUMNS, deliveries.iter().map(Delivery::to_row));
+        let name = format!("served-{hex:.12}.csv");
+        return Ok(file(csv, "text/csv; charset=utf-8", &name));
     }
 
     let condition = format!("subject = '{fingerprint}'");
-    let (mut answers, history, served) = tokio::try_join!(
+    let (mut answers, history) = tokio::try_join!(
         CachedOutput::find(tables, client, &condition),
         history(tables, client, &condition),
-        tables.query(SERVED_SQL, sql_params, Some(COUNTED_MAX)),
     )?;
-    let mut served =
-        Table::from_batches("Who was served this answer", &served)?.in_zone(&Frame::current().zone);
-    served.csv_url = Some(format!("/cached-answers/{hex}?format=excel"));
+    let answer = answers.pop().ok_or_else(not_found)?;
+
+    let mut served = None;
+    if answer.hits <= HITS_LISTED_MAX {
+        served = Some(recipients_table(
+            &client.recipients(fingerprint).await?,
+            &hex,
+        ));
+    }
 
     let page = AnswerPage {
         outcome: done.outcome(&console, &user),
-        answer: answers.pop().ok_or_else(not_found)?,
+        answer,
         served,
         history,
         guard: HiddenFields::new(&user),
         as_of: view.snapshot.as_of(),
     };
     Ok(render(&page)?.into_response())
+}
+
+fn recipients_table(deliveries: &[Delivery], fingerprint: &str) -> Table {
+    let to_row = |delivery: &Delivery| {
+        vec![
+            Cell {
+                is_time: true,
+                ..Cell::text(&format_time(delivery.time))
+            },
+            Cell::text(&delivery.persons.describe()),
+            Cell::text(&delivery.actor),
+            Cell::text(delivery.caller.as_deref().unwrap_or_default()),
+            Cell {
+                case: delivery.case.clone(),
+                ..Cell::text(delivery.case.as_deref().unwrap_or_default())
+            },
+            Cell::text(delivery.kind.as_str()),
+            Cell::number(delivery.entry.to_string()),
+        ]
+    };
+
+    let heading = [
+        "time",
+        "person",
+        "served to",
+        "caller",
+        "decision",
+        "match",
+        "entry",
+    ];
+    let newest = deliveries.iter().rev().take(DISPLAYED_MAX);
+    Table {
+        title: "Who received this answer".to_owned(),
+        heading: heading.map(str::to_owned).into(),
+        rows: newest.map(to_row).collect(),
+        count: deliveries.len(),
+        csv_url: Some(format!("/cached-answers/{fingerprint}?format=excel")),
+        scope: None,
+        empty: "Nobody.".to_owned(),
+        controls: None,
+    }
 }
 
 pub(super) async fn revoke(
@@ -222,22 +252,35 @@ pub(super) async fn revoke(
 
     let change = async move {
         let options = ChangeOptions::default();
-        let revoked = client.revoke(fingerprint, output, &reason, options).await;
-        let entry = match revoked {
+        let revoked = client.revoke_answer(fingerprint, output, &reason, options);
+        let revoked = match revoked.await {
             Err(error @ candor_client::Error::Refused { .. }) => bail!(
                 "The answer was not revoked, because its state has changed. Reload its page. \
                  The cause: {error}"
             ),
-            revoked => revoked?.recorded.entry,
+            revoked => revoked?,
         };
 
-        let seq = entry.seq;
-        let actor = entry.actor;
+        let entry = revoked.requested.recorded.entry;
+        let others = match revoked.related.len() {
+            0 => String::new(),
+            count => format!(" So are its copies under other fingerprints: {count}."),
+        };
         let text = format!(
-            "The answer is revoked, and will not be served again. Recorded in entry {seq}, by \
-             {actor}. Those who were served it are not notified."
+            "The answer is revoked, and will not be served again.{others} Recorded in entry {}, \
+             by {}. Those who were served it are not notified.",
+            entry.seq, entry.actor
         );
-        Ok(Outcome::new(Status::Ok, text))
+        Ok(match revoked.failure {
+            None => Outcome::new(Status::Ok, text),
+            Some(error) => Outcome::new(
+                Status::Attention,
+                format!(
+                    "{text} Copies under other fingerprints may still be served, until \
+                     `candor cache revoke` has run for this one. The cause: {error}"
+                ),
+            ),
+        })
     };
     let page = format!("/cached-answers/{}", fingerprint.to_hex());
     submission.once(&console, &page, change).await
@@ -331,8 +374,10 @@ async fn history(
             Body::Revoke(body) => ("Revoked", Some(body.reason.as_str())),
             Body::Reinstate(body) => ("Reinstated", Some(body.reason.as_str())),
             Body::Erase(body) => ("Erased", Some(body.reason.as_str())),
+            Body::Supersede(_) if entry.is_refresh() => ("Replaced by a refresh", None),
             Body::Supersede(_) => ("Superseded", None),
             Body::Expire(_) => ("Expired", None),
+            _ if is_export(&entry) => ("Exported as evidence", None),
             // The only other operation that the query selects is `cache.read_as_of`.
             _ => ("Looked up by an auditor", None),
         };
@@ -422,6 +467,7 @@ impl CachedOutput {
         let expires = entry.time.plus_millis(write.ttl_ms);
         Some(Self {
             fingerprint: fingerprint.to_hex(),
+            write_seq: entry.seq,
             output: hex::encode(write.output_hash),
             model: Model {
                 name: field(&["model_name", "computation_type"]),
@@ -449,17 +495,20 @@ impl CachedOutput {
             .map(|answer| format!("'{}'", answer.output))
             .collect();
         let sql = format!(
-            "SELECT subject, content FROM entries
+            "SELECT seq, subject, content FROM entries
              WHERE op = 'model.supersede' OR (op = 'value.erase' AND content IN ({}))",
             outputs.join(", ")
         );
 
-        let apply = |[subject, erased]: [Option<&str>; 2]| {
+        let apply = |[seq, subject, erased]: [Option<&str>; 3]| {
+            let seq = Seq(count(seq)?);
             for answer in &mut *answers {
                 let model = Subject::Model(answer.model.clone()).to_string();
+                // A model with an earlier entry was reinstated before the write.
+                let has_ended = subject == Some(&model) && seq > answer.write_seq;
                 if erased == Some(&answer.output) {
                     answer.state = "Erased";
-                } else if erased.is_none() && subject == Some(&model) && answer.is_revocable() {
+                } else if erased.is_none() && has_ended && answer.is_revocable() {
                     answer.state = "Superseded";
                 }
             }

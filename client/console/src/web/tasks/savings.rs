@@ -1,5 +1,6 @@
 //! The cache's savings: at the user's own prices where there are any, and else as recorded.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -35,12 +36,13 @@ const USAGE_SQL: &str = "
       SUM(cost) AS cost, SUM(cost_saved) AS cost_saved, COUNT(*) - COUNT(COALESCE(cost, cost_saved)) AS without_cost
     FROM (SELECT *, COALESCE(served_from IN ('exact', 'semantic'), FALSE) AS is_hit FROM calls) AS marked
     WHERE LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
-    GROUP BY model ORDER BY hits DESC, calls DESC, model";
+    GROUP BY model ORDER BY model";
 
-/// Counts the cache's hits, and the calls that they served. A hit has only the time of its entry.
-const READS_SQL: &str = "SELECT COUNT(CASE WHEN op = 'cache.read_hit' THEN 1 END),
-      COUNT(CASE WHEN kind = 'inference' AND served_from IN ('exact', 'semantic') THEN 1 END)
-    FROM entries WHERE time BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)";
+const SDK_SQL: &str = "
+    SELECT model, is_hit, COUNT(*) AS uses, COUNT(*) - COUNT(COALESCE(tokens_input, tokens_output)) AS uncounted,
+      SUM(CAST(tokens_input AS DOUBLE)) AS input, SUM(CAST(tokens_output AS DOUBLE)) AS output
+    FROM sdk_cache WHERE time BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
+    GROUP BY model, is_hit ORDER BY model";
 
 #[derive(Template)]
 #[template(path = "tasks/savings.html")]
@@ -57,6 +59,7 @@ pub(super) struct Savings {
     guard: HiddenFields,
 }
 
+#[derive(Default)]
 struct ModelUsage {
     model: Option<String>,
     calls: u64,
@@ -79,8 +82,6 @@ struct SavingsTotal {
     unpriced: Vec<String>,
     /// The calls of those models that cannot be valued.
     uncounted: u64,
-    /// The cache's hits in excess of the recorded calls that it served.
-    unrecorded: u64,
 }
 
 impl Savings {
@@ -88,8 +89,7 @@ impl Savings {
         let prices = Prices::read(&console.folder)?;
         let range = Frame::current().range.clone();
         let mut rows = usage_by_model(view, &range, &prices).await?;
-        let mut total = SavingsTotal::from_rows(&rows);
-        total.unrecorded = unrecorded_hits(view, &range).await?;
+        let total = SavingsTotal::from_rows(&rows);
 
         let mut previous = None;
         if let Some(range) = range.previous() {
@@ -157,24 +157,47 @@ impl Savings {
     }
 }
 
-/// Counts the cache's hits in excess of the recorded calls that it served.
-async fn unrecorded_hits(view: &View, range: &Range) -> anyhow::Result<u64> {
-    let may_have_hits = view
-        .snapshot
-        .parts()
-        .any(|part| part.outline.may_have("op", |op| op == "cache.read_hit"));
-    if !may_have_hits {
-        return Ok(0);
+/// Adds what programs did through an SDK, which has no record of a call.
+async fn add_sdk_usage(
+    rows: &mut Vec<ModelUsage>,
+    view: &View,
+    range: &Range,
+    prices: &Prices,
+) -> anyhow::Result<()> {
+    let mut parts = view.snapshot.parts();
+    if !parts.any(|part| part.outline.may_have("op", |op| op == "cache.write")) {
+        return Ok(());
     }
 
-    let mut unrecorded = 0;
-    let set = |[reads, calls]: [Option<&str>; 2]| {
-        unrecorded = count(reads)?.saturating_sub(count(calls)?);
+    let add = |[model, is_hit, uses, without_tokens, input, output]: [Option<&str>; 6]| {
+        if !view.filter.matches(model, None) {
+            return Ok(());
+        }
+        let known = rows.iter().position(|row| row.model.as_deref() == model);
+        let mut row = match known {
+            Some(position) => rows.remove(position),
+            None => ModelUsage {
+                model: model.map(str::to_owned),
+                price: model.and_then(|model| prices.model.get(model).copied()),
+                ..ModelUsage::default()
+            },
+        };
+
+        let uses = count(uses)?;
+        let tokens = [parse_tokens(input)?, parse_tokens(output)?];
+        if is_hit == Some("true") {
+            row.add_hits(uses, count(without_tokens)?, tokens);
+        } else {
+            row.allow_for_writes(uses, tokens);
+        }
+        rows.push(row);
         Ok(())
     };
-    let period = range.bounds()?;
-    view.tables.each_row(READS_SQL, period, set).await?;
-    Ok(unrecorded)
+    view.tables.each_row(SDK_SQL, range.bounds()?, add).await
+}
+
+fn parse_tokens(sum: Option<&str>) -> anyhow::Result<f64> {
+    Ok(sum.unwrap_or("0").parse()?)
 }
 
 async fn usage_by_model(
@@ -188,14 +211,13 @@ async fn usage_by_model(
         let [bought_in, bought_out, saved_in, saved_out, rest @ ..] = rest;
         let [cost, cost_saved, without_cost] = rest;
 
-        let tokens = |text: Option<&str>| text.unwrap_or("0").parse::<f64>();
         let price = model.and_then(|model| prices.model.get(model).copied());
         rows.push(ModelUsage {
             model: model.map(str::to_owned),
             calls: count(calls)?,
             hits: count(hits)?,
-            bought: [tokens(bought_in)?, tokens(bought_out)?],
-            avoided: [tokens(saved_in)?, tokens(saved_out)?],
+            bought: [parse_tokens(bought_in)?, parse_tokens(bought_out)?],
+            avoided: [parse_tokens(saved_in)?, parse_tokens(saved_out)?],
             price,
             recorded: [cost, cost_saved].map(|sum| sum.and_then(|sum| sum.parse().ok())),
             uncounted: count(if price.is_some() {
@@ -209,6 +231,9 @@ async fn usage_by_model(
     view.tables
         .each_row(USAGE_SQL, range.bounds()?, add)
         .await?;
+
+    add_sdk_usage(&mut rows, view, range, prices).await?;
+    rows.sort_by_key(|row| Reverse((row.hits, row.calls)));
     Ok(rows)
 }
 
@@ -245,6 +270,26 @@ pub(super) async fn save(
 }
 
 impl ModelUsage {
+    fn add_hits(&mut self, hits: u64, without_tokens: u64, [input, output]: [f64; 2]) {
+        self.calls += hits;
+        self.hits += hits;
+        let [avoided_in, avoided_out] = self.avoided;
+        self.avoided = [avoided_in + input, avoided_out + output];
+        // Without a price, only a record could state what a hit saved.
+        self.uncounted += if self.price.is_some() {
+            without_tokens
+        } else {
+            hits
+        };
+    }
+
+    /// Each write stands for a call, which may also be recorded. So the two are not added.
+    fn allow_for_writes(&mut self, writes: u64, [input, output]: [f64; 2]) {
+        self.calls = self.calls.max(self.hits + writes);
+        let [bought_in, bought_out] = self.bought;
+        self.bought = [bought_in.max(input), bought_out.max(output)];
+    }
+
     fn name(&self) -> String {
         display_name(self.model.as_deref().unwrap_or("(no model named)"))
     }
