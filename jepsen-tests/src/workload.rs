@@ -25,6 +25,21 @@ pub fn fields(name: &str) -> FingerprintFields {
     }
 }
 
+/// The name of the models that have one result each, so that their changes concern a single key.
+pub const OWN_MODEL: &str = "own";
+
+/// The subject of the model that replaces each of those. It is never retired.
+pub const NEXT_MODEL: &str = "model:own/next";
+
+/// Like [`fields`], for a result whose name is the version of its own model.
+pub fn fields_with_own_model(name: &str) -> FingerprintFields {
+    FingerprintFields {
+        model_name: OWN_MODEL.to_owned(),
+        model_version: name.to_owned(),
+        ..fields(name)
+    }
+}
+
 /// Looks up results by name, in one call if they fit, and returns them in order.
 ///
 /// # Errors

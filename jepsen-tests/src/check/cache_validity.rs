@@ -7,7 +7,9 @@
 //! - No possibly successful set of that output was invoked before the hit completed.
 //! - A revocation of it completed before the hit was invoked, and no reinstatement can lie between
 //!   them: each one completed before that revocation was invoked, or was invoked after the hit.
-//! - A supersession of its key completed earlier. Supersession is permanent.
+//! - A refresh of its key or a retirement of its model completed earlier, and likewise no set or
+//!   reinstatement of the output can lie between them.
+//! - Another supersession of its key completed earlier. That is permanent.
 //! - Its checkpoint does not cover its write. A node only returns values that are sealed.
 //!
 //! The check is sound, because each case is impossible in every order. `ttl` checks expiry.
@@ -64,6 +66,10 @@ struct KeyHistory<'a> {
     /// By output: the completion times of possibly successful reinstatements, indexed by invocation
     /// time.
     reinstated: BTreeMap<&'a str, PrefixMax<u64>>,
+    /// Likewise, of possibly successful sets.
+    stored: BTreeMap<&'a str, PrefixMax<u64>>,
+    /// The invocation times of acknowledged refreshes and retirements, indexed by completion time.
+    ended: PrefixMax<u64>,
     /// The earliest completion of a supersession.
     superseded: Option<u64>,
 }
@@ -77,26 +83,25 @@ impl<'a> KeyHistory<'a> {
         }
 
         let result = operation.response().map(|response| &response.result);
+        // An unknown operation may take effect at any time.
+        let ended = result.and(completed).unwrap_or(u64::MAX);
         match (&operation.invocation, result) {
             (Invocation::Set { output, .. }, None | Some(OpResult::Written { .. })) => {
                 let first = self.set.entry(output).or_insert(invoked);
                 *first = invoked.min(*first);
+                self.stored.entry(output).or_default().put(invoked, ended);
             }
             (Invocation::Revoke { output, .. }, Some(OpResult::Revoked { .. })) => {
-                let ended = completed.unwrap_or(u64::MAX);
                 self.revoked.entry(output).or_default().put(ended, invoked);
             }
             (Invocation::Reinstate { output, .. }, None | Some(OpResult::Reinstated { .. })) => {
-                // An unknown reinstatement may take effect at any time.
-                let ended = if result.is_some() {
-                    completed.unwrap_or(u64::MAX)
-                } else {
-                    u64::MAX
-                };
                 self.reinstated
                     .entry(output)
                     .or_default()
                     .put(invoked, ended);
+            }
+            (invocation, Some(OpResult::Superseded)) if invocation.ends_without_bar() => {
+                self.ended.put(ended, invoked);
             }
             (Invocation::Supersede { .. }, Some(OpResult::Superseded)) => {
                 let first = [self.superseded, completed].into_iter().flatten().min();
@@ -139,6 +144,19 @@ impl<'a> KeyHistory<'a> {
         {
             return Some(format!(
                 "it was revoked by an operation that was invoked at {} ms and completed earlier",
+                describe::millis(since)
+            ));
+        }
+
+        let stored = self
+            .stored
+            .get(output)
+            .and_then(|sets| sets.upto(completed_at));
+        if let Some(since) = self.ended.before(invoked_at)
+            && stored.max(reinstated) < Some(since)
+        {
+            return Some(format!(
+                "it was ended by an operation that was invoked at {} ms and completed earlier",
                 describe::millis(since)
             ));
         }

@@ -39,7 +39,10 @@ fn format_invocation(invocation: &Invocation) -> String {
     let f = invocation.f().as_str();
     let key = invocation.key().map(brief).unwrap_or_default();
     match invocation {
-        Invocation::Attest { .. } | Invocation::Get { .. } => format!("{f} {key}"),
+        Invocation::Attest { .. }
+        | Invocation::Get { .. }
+        | Invocation::ReinstateModel { .. }
+        | Invocation::RetireModel { .. } => format!("{f} {key}"),
         Invocation::Receipt { seq } => format!("{f} {seq}"),
         Invocation::Set { output, .. }
         | Invocation::Reinstate { output, .. }
@@ -84,7 +87,7 @@ pub(super) fn op_result(result: &OpResult) -> String {
 impl ResultModel {
     pub(super) fn describe(&self) -> String {
         let output = format!("({} v{})", brief(&self.output), self.version);
-        match &self.status {
+        match &self.visible_status() {
             Status::Absent => "ABSENT".to_owned(),
             Status::Active => format!("ACTIVE {output}"),
             Status::Expired => format!("EXPIRED {output}"),

@@ -9,7 +9,7 @@
 //!
 //! Together they prove strict serializability for the ledger's order, and `chain` shows that all
 //! nodes have that order. The verdict is unknown if the ledger has entries that the model does not
-//! cover: operations on models, and result-only fingerprints.
+//! cover: operations on models that several keys may have, and result-only fingerprints.
 
 use std::collections::BTreeMap;
 
@@ -106,6 +106,8 @@ struct TrackedResult {
     model: ResultModel,
     /// The expiry time and latest write of each version.
     written: BTreeMap<u64, (u64, u64)>,
+    /// The retirement of its model, while the log still owes the result an entry for that.
+    cause: Option<u64>,
 }
 
 fn replay(ledger: &[Record], findings: &mut Findings) {
@@ -116,9 +118,8 @@ fn replay(ledger: &[Record], findings: &mut Findings) {
         }
 
         let op = record.op();
-        let is_unmodelled =
-            op == "model.supersede" || record.body_str("pattern") == Some("result-only");
-        if is_unmodelled {
+        let is_shared_model = op == "model.supersede" && record.own_model().is_none();
+        if is_shared_model || record.body_str("pattern") == Some("result-only") {
             findings.inconclusive(format!(
                 "entry {seq}: `{op}` is not modelled (model operation or result-only)"
             ));
@@ -131,6 +132,13 @@ fn replay(ledger: &[Record], findings: &mut Findings) {
             if let Some(message) = tracked.expire(record) {
                 findings.violated(format!("entry {seq}: {message}"));
             }
+            continue;
+        }
+        if let Some(cause) = record.body_int("cause") {
+            let owed = models.entry(key).or_default().cause.take();
+            findings.require(owed == Some(cause), || {
+                format!("entry {seq}: entry {cause} did not leave this result to be ended")
+            });
             continue;
         }
         if op.starts_with("ledger.") || op == "cache.read_as_of" || op == "cache.verify" {
@@ -166,13 +174,24 @@ fn apply_entry(
     };
 
     let tracked = models.entry(key).or_default();
+    match (invocation, result) {
+        (Invocation::RetireModel { .. }, OpResult::Superseded) => {
+            tracked.cause = (tracked.model.status == Status::Active).then_some(seq);
+        }
+        (Invocation::ReinstateModel { .. }, _) if tracked.cause.is_some() => {
+            return Some("its result has not been ended yet".to_owned());
+        }
+        _ => {}
+    }
+
     let current = tracked.state_at(now_us);
     let before = current.describe();
     let (expected, after) = current.decide(invocation, successor_error);
 
     // Expiry alone leaves no trace in the ledger; only a lookup or a change that observes it does.
     // After any other operation, the log may still expire the result itself.
-    if invocation.f() == F::Get || after != current {
+    let is_refresh = *result == OpResult::Superseded && invocation.f() == F::Supersede;
+    if invocation.f() == F::Get || is_refresh || after != current {
         tracked.model = after;
     }
 

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use crate::history::{Invocation, Miss, OpResult};
+use crate::workload::NEXT_MODEL;
 
 /// The maximum number of revoked outputs per result (`revoked_limit`).
 const REVOKED_MAX: usize = 32;
@@ -36,6 +37,8 @@ pub(super) struct ResultModel {
     version_max: u64,
     /// Revoked outputs with their versions.
     revoked: BTreeMap<String, u64>,
+    /// Whether its model is retired. The result is then never ACTIVE.
+    is_retired: bool,
 }
 
 impl ResultModel {
@@ -45,6 +48,14 @@ impl ResultModel {
             status: Status::Expired,
             ..self.clone()
         })
+    }
+
+    /// Returns the state that operations see.
+    pub(super) fn visible_status(&self) -> Status {
+        match self.status {
+            Status::Expired if self.is_retired => Status::Superseded(NEXT_MODEL.to_owned()),
+            _ => self.status.clone(),
+        }
     }
 
     /// Returns the expected result and the next state. Fields that the model does not know are
@@ -63,12 +74,15 @@ impl ResultModel {
             Invocation::Set { output, .. } => self.set(output),
             Invocation::Revoke { output, .. } => self.revoke(output),
             Invocation::Reinstate { output, .. } => self.reinstate(output),
+            Invocation::RetireModel { .. } => self.retire_model(),
+            Invocation::ReinstateModel { .. } => self.reinstate_model(),
+            Invocation::Supersede { key, successor } if key == successor => self.refresh(),
             Invocation::Supersede { successor, .. } => self.supersede(successor, successor_error),
         }
     }
 
     fn get(&self) -> OpResult {
-        match &self.status {
+        match &self.visible_status() {
             Status::Active => OpResult::Hit {
                 output: self.output.clone(),
                 version: self.version,
@@ -83,6 +97,9 @@ impl ResultModel {
 
     fn set(&self, output: &str) -> (OpResult, Self) {
         let active = self.status == Status::Active;
+        if self.is_retired {
+            return self.refuse_for("model_superseded", NEXT_MODEL);
+        }
         if matches!(self.status, Status::Superseded(_)) {
             return self.refuse();
         }
@@ -107,13 +124,13 @@ impl ResultModel {
             output: output.to_owned(),
             version,
             version_max: version,
-            revoked: self.revoked.clone(),
+            ..self.clone()
         };
         (written(version, false), next)
     }
 
     fn revoke(&self, output: &str) -> (OpResult, Self) {
-        match self.status {
+        match self.visible_status() {
             Status::Active | Status::Expired if self.output == output => {
                 let mut next = self.clone();
                 next.status = Status::Revoked;
@@ -127,8 +144,14 @@ impl ResultModel {
     }
 
     fn reinstate(&self, output: &str) -> (OpResult, Self) {
-        if matches!(self.status, Status::Absent | Status::Superseded(_)) {
+        if matches!(
+            self.visible_status(),
+            Status::Absent | Status::Superseded(_)
+        ) {
             return self.refuse();
+        }
+        if self.is_retired {
+            return self.refuse_for("model_superseded", NEXT_MODEL);
         }
 
         match self.revoked.get(output) {
@@ -147,12 +170,8 @@ impl ResultModel {
     }
 
     fn supersede(&self, successor: &str, successor_error: Option<&str>) -> (OpResult, Self) {
-        match (&self.status, successor_error) {
-            (Status::Active | Status::Expired, Some(reason)) => {
-                let reason = reason.to_owned();
-                let successor = Some(successor.to_owned());
-                (OpResult::Refused { reason, successor }, self.clone())
-            }
+        match (self.visible_status(), successor_error) {
+            (Status::Active | Status::Expired, Some(reason)) => self.refuse_for(reason, successor),
             (Status::Active | Status::Expired, None) => {
                 let mut next = self.clone();
                 next.status = Status::Superseded(successor.to_owned());
@@ -162,19 +181,53 @@ impl ResultModel {
         }
     }
 
+    fn refresh(&self) -> (OpResult, Self) {
+        match self.visible_status() {
+            Status::Active | Status::Expired => (OpResult::Superseded, self.ended()),
+            _ => self.refuse(),
+        }
+    }
+
+    fn retire_model(&self) -> (OpResult, Self) {
+        if self.is_retired {
+            return self.refuse_for("superseded", NEXT_MODEL);
+        }
+
+        let mut next = self.ended();
+        next.is_retired = true;
+        (OpResult::Superseded, next)
+    }
+
+    fn reinstate_model(&self) -> (OpResult, Self) {
+        // That request is malformed, so no response or entry agrees with this.
+        if !self.is_retired {
+            return self.refuse_with("not_retired");
+        }
+
+        let mut next = self.clone();
+        next.is_retired = false;
+        (OpResult::Superseded, next)
+    }
+
+    fn ended(&self) -> Self {
+        self.expired().unwrap_or_else(|| self.clone())
+    }
+
     /// Refuses with the current state as the reason.
     fn refuse(&self) -> (OpResult, Self) {
-        match &self.status {
+        match &self.visible_status() {
             Status::Absent => self.refuse_with("absent"),
             Status::Active => self.refuse_with("active"),
             Status::Expired => self.refuse_with("expired"),
             Status::Revoked => self.refuse_with("revoked"),
-            Status::Superseded(to) => {
-                let reason = "superseded".to_owned();
-                let successor = Some(to.clone());
-                (OpResult::Refused { reason, successor }, self.clone())
-            }
+            Status::Superseded(to) => self.refuse_for("superseded", to),
         }
+    }
+
+    fn refuse_for(&self, reason: &str, successor: &str) -> (OpResult, Self) {
+        let reason = reason.to_owned();
+        let successor = Some(successor.to_owned());
+        (OpResult::Refused { reason, successor }, self.clone())
     }
 
     fn refuse_with(&self, reason: &str) -> (OpResult, Self) {

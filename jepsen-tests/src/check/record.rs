@@ -3,6 +3,7 @@
 //! Fields are read from plain JSON on demand. The checker that needs a missing field reports it.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use candor_client::Fields as _;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::time::Micros;
 use serde_json::Value;
@@ -10,6 +11,7 @@ use serde_json::Value;
 use super::merkle::{Hash, leaf};
 use crate::expiry;
 use crate::history::{Invocation, Miss, OpResult, hex_of, key_of};
+use crate::workload::{OWN_MODEL, fields_with_own_model};
 
 /// An entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,12 +91,16 @@ impl Record {
 
     /// Returns a string field of the body.
     pub fn body_str(&self, key: &str) -> Option<&str> {
-        self.json.get("body")?.get(key)?.as_str()
+        self.body_value(key)?.as_str()
+    }
+
+    fn body_value(&self, key: &str) -> Option<&Value> {
+        self.json.get("body")?.get(key)
     }
 
     /// Returns an integer field of the body.
     pub fn body_int(&self, key: &str) -> Option<u64> {
-        self.json.get("body")?.get(key)?.as_u64()
+        self.body_value(key)?.as_u64()
     }
 
     /// Returns the operation's name.
@@ -133,10 +139,21 @@ impl Record {
         self.body_str("request").is_some()
     }
 
-    /// Returns the result's key, as written in histories.
+    /// Returns the result's key, as written in histories. A key's own model has that key too.
     pub fn key(&self) -> Option<String> {
         let (tenant, subject) = self.lifecycle()?;
-        Some(key_of(tenant, subject))
+        let Some(name) = self.own_model() else {
+            return Some(key_of(tenant, subject));
+        };
+
+        let fields = fields_with_own_model(name).to_fingerprint_fields().ok()?;
+        Some(key_of(tenant, &fields.fingerprint().to_string()))
+    }
+
+    /// Returns the version, if the subject is a model that has only one key.
+    pub(super) fn own_model(&self) -> Option<&str> {
+        let model = self.str("subject")?.strip_prefix("model:")?;
+        model.strip_prefix(OWN_MODEL)?.strip_prefix('/')
     }
 
     /// Reconstructs the invocation as far as possible. Returns `None` for operations that histories
@@ -169,6 +186,10 @@ impl Record {
                 successor: key_of(self.str("tenant")?, self.body_str("successor")?),
                 key,
             },
+            "model.supersede" if self.body_value("to")? == self.body_value("from")? => {
+                Invocation::ReinstateModel { key }
+            }
+            "model.supersede" => Invocation::RetireModel { key },
             "cache.refused" => self.refused(key)?,
             _ => return None,
         })
@@ -190,6 +211,7 @@ impl Record {
                 key,
             },
             "cache.verify" => Invocation::Attest { key },
+            "model.supersede" => Invocation::RetireModel { key },
             _ => return None,
         })
     }
@@ -277,7 +299,7 @@ impl Record {
             "cache.reinstate" => OpResult::Reinstated {
                 version: version()?,
             },
-            "cache.supersede" => OpResult::Superseded,
+            "cache.supersede" | "model.supersede" => OpResult::Superseded,
             "cache.verify" => OpResult::Attested,
             "cache.refused" => OpResult::Refused {
                 reason: self.body_str("reason")?.to_owned(),

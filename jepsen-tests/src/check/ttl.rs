@@ -4,7 +4,8 @@
 //! `clock_error_ms` bounds the drift from the ledger's time. A result expires no later than the
 //! last completion of a set of that output plus its TTL, and no earlier than the set's invocation
 //! plus its TTL. A reinstated result keeps its old expiry time, so a miss is never called early if
-//! a reinstatement may lie between it and the set. `ledger_order` checks exact expiry by the
+//! a reinstatement may lie between it and the set, nor if a refresh or a retirement may.
+//! `ledger_order` checks exact expiry by the
 //! ledger's time. To detect skewed clocks, the times of acknowledged entries must also stay within
 //! the drift bound. Runs in O(n log n).
 
@@ -102,8 +103,9 @@ struct KeyHistory<'a> {
     deadlines: BTreeMap<&'a str, PrefixMax<u64>>,
     /// The invocation times of acknowledged sets, indexed by completion time.
     done: PrefixMax<u64>,
-    /// The completion times of possibly successful reinstatements, indexed by invocation time.
-    reinstated: PrefixMax<u64>,
+    /// The completion times of the operations that may make a result expired before its time,
+    /// indexed by invocation time.
+    shortened: PrefixMax<u64>,
     /// The misses with the reason `expired`.
     missed: Vec<&'a Operation>,
 }
@@ -144,7 +146,10 @@ impl<'a> KeyHistory<'a> {
                 });
             }
             (Invocation::Reinstate { .. }, None | Some(OpResult::Reinstated { .. })) => {
-                self.reinstated.put(invoked_at, completed_ns);
+                self.shortened.put(invoked_at, completed_ns);
+            }
+            (invocation, None | Some(OpResult::Superseded)) if invocation.ends_without_bar() => {
+                self.shortened.put(invoked_at, completed_ns);
             }
             _ => {}
         }
@@ -190,8 +195,8 @@ impl<'a> KeyHistory<'a> {
             };
 
             let first = last.saturating_add(ttl_ns).saturating_sub(error_ns);
-            let may_be_reinstated = self.reinstated.upto(completed_ns) >= Some(last);
-            findings.require(completed_ns >= first || may_be_reinstated, || {
+            let may_be_shortened = self.shortened.upto(completed_ns) >= Some(last);
+            findings.require(completed_ns >= first || may_be_shortened, || {
                 let miss = describe::operation(miss);
                 let first = describe::millis(first);
                 format!("{miss}: its deadline was {first} ms at the earliest")

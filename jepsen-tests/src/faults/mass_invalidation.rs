@@ -162,6 +162,9 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
 
     let ledgers = cluster.compare_ledgers()?;
     invalidated.check_entries(&cluster.entries(leader)?)?;
+    if plan.by == By::Supersession {
+        roll_back(first, plan.results).await?;
+    }
     Ok(Report {
         took: done - started_at,
         at_kill,
@@ -181,6 +184,24 @@ async fn supersede(client: &Client) -> anyhow::Result<Seq> {
     };
     let recorded = client.supersede_model(&from, &to, "the weights were wrong", options);
     Ok(recorded.await?.seq())
+}
+
+/// Reinstates the model, which must take new results and bring back none of the old ones.
+async fn roll_back(client: &Client, results: u64) -> anyhow::Result<()> {
+    let options = ChangeOptions::default();
+    client
+        .reinstate_model(&model("1"), "a rollback", options)
+        .await?;
+    client.set_attested(&result(0), "new", TTL).await?;
+
+    let renewed = client.get_verified::<String>(&result(0)).await?;
+    ensure!(
+        renewed.as_deref() == Some("new"),
+        "a reinstated model has no results"
+    );
+    let last = client.get_verified::<String>(&result(results - 1)).await?;
+    ensure!(last.is_none(), "a reinstated model brought a result back");
+    Ok(())
 }
 
 /// Computes the TTL for each new result.

@@ -185,7 +185,10 @@ impl Invocation {
             .into_iter()
             .collect();
         match self {
-            Self::Attest { .. } | Self::Get { .. } => {}
+            Self::Attest { .. }
+            | Self::Get { .. }
+            | Self::ReinstateModel { .. }
+            | Self::RetireModel { .. } => {}
             Self::Receipt { seq } => members.push(("seq", Term::Int(*seq))),
             Self::Reinstate { output, .. } | Self::Revoke { output, .. } => {
                 members.push(("output", Term::text(output)));
@@ -212,6 +215,8 @@ impl Invocation {
                 key: key()?,
                 output: output()?,
             },
+            F::ReinstateModel => Self::ReinstateModel { key: key()? },
+            F::RetireModel => Self::RetireModel { key: key()? },
             F::Revoke => Self::Revoke {
                 key: key()?,
                 output: output()?,

@@ -87,11 +87,15 @@ pub enum F {
     Receipt,
     /// Undoing a revocation.
     Reinstate,
+    /// Undoing the retirement of a model.
+    ReinstateModel,
+    /// Retiring a model.
+    RetireModel,
     /// A revocation.
     Revoke,
     /// Storing a result.
     Set,
-    /// Superseding a result.
+    /// Superseding a result, or refreshing it.
     Supersede,
 }
 
@@ -121,6 +125,16 @@ pub enum Invocation {
         /// The output's digest.
         output: String,
     },
+    /// Undoes the retirement of a key's own model.
+    ReinstateModel {
+        /// The result's key.
+        key: String,
+    },
+    /// Retires the model that this key alone has, in favour of [`crate::workload::NEXT_MODEL`].
+    RetireModel {
+        /// The result's key.
+        key: String,
+    },
     /// Revokes an output.
     Revoke {
         /// The result's key.
@@ -141,7 +155,7 @@ pub enum Invocation {
     Supersede {
         /// The result's key.
         key: String,
-        /// The replacement's key.
+        /// The replacement's key. For a refresh, it is `key`.
         successor: String,
     },
 }
@@ -203,7 +217,7 @@ pub enum OpResult {
         /// Version of the result.
         version: u64,
     },
-    /// The result was superseded.
+    /// The result or its model was superseded, perhaps by itself.
     Superseded,
     /// The output was stored.
     Written {
@@ -291,7 +305,7 @@ impl OpResult {
             Self::Refused { .. } => f.is_change(),
             Self::Reinstated { .. } => f == F::Reinstate,
             Self::Revoked { .. } => f == F::Revoke,
-            Self::Superseded => f == F::Supersede,
+            Self::Superseded => matches!(f, F::ReinstateModel | F::RetireModel | F::Supersede),
         }
     }
 }
@@ -304,9 +318,20 @@ impl Invocation {
             Self::Get { .. } => F::Get,
             Self::Receipt { .. } => F::Receipt,
             Self::Reinstate { .. } => F::Reinstate,
+            Self::ReinstateModel { .. } => F::ReinstateModel,
+            Self::RetireModel { .. } => F::RetireModel,
             Self::Revoke { .. } => F::Revoke,
             Self::Set { .. } => F::Set,
             Self::Supersede { .. } => F::Supersede,
+        }
+    }
+
+    /// Whether it is a refresh or a retirement, after which the same output can be stored again.
+    pub fn ends_without_bar(&self) -> bool {
+        match self {
+            Self::RetireModel { .. } => true,
+            Self::Supersede { key, successor } => key == successor,
+            _ => false,
         }
     }
 
@@ -316,6 +341,8 @@ impl Invocation {
             Self::Attest { key }
             | Self::Get { key }
             | Self::Reinstate { key, .. }
+            | Self::ReinstateModel { key }
+            | Self::RetireModel { key }
             | Self::Revoke { key, .. }
             | Self::Set { key, .. }
             | Self::Supersede { key, .. } => Some(key),
@@ -326,11 +353,13 @@ impl Invocation {
 
 impl F {
     /// All functions, in alphabetical order.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 9] = [
         Self::Attest,
         Self::Get,
         Self::Receipt,
         Self::Reinstate,
+        Self::ReinstateModel,
+        Self::RetireModel,
         Self::Revoke,
         Self::Set,
         Self::Supersede,
@@ -343,6 +372,8 @@ impl F {
             Self::Get => "get",
             Self::Receipt => "receipt",
             Self::Reinstate => "reinstate",
+            Self::ReinstateModel => "reinstate-model",
+            Self::RetireModel => "retire-model",
             Self::Revoke => "revoke",
             Self::Set => "set",
             Self::Supersede => "supersede",

@@ -59,6 +59,13 @@ impl Completion {
         })
     }
 
+    /// Converts the result of retiring or reinstating a model.
+    pub fn of_model_change(f: F, tenant: &str, outcome: Result<Recorded, Error>) -> Self {
+        Self::from_outcome(f, tenant, outcome, |recorded| {
+            recorded_response(&recorded, OpResult::Superseded)
+        })
+    }
+
     /// Converts the result of an attestation.
     pub fn of_attest(tenant: &str, outcome: Result<Recorded, Error>) -> Self {
         Self::from_outcome(F::Attest, tenant, outcome, |recorded| {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use candor_client::{ChangeOptions, Client, Fields as _, GetOptions, SetOptions, WaitFor};
 use candor_ledger::digest::sha3_256;
-use candor_ledger::entry::{Subject, Verdict};
+use candor_ledger::entry::{Model, Subject, Verdict};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
 use candor_ledger::signature::AttestKey;
@@ -15,8 +15,8 @@ use rand::rngs::Xoshiro256PlusPlus as Rng;
 use rand::{Rng as _, RngExt as _, SeedableRng as _};
 
 use super::recorder::Recorder;
-use crate::history::{Completion, EventKind, Invocation};
-use crate::workload::fields;
+use crate::history::{Completion, EventKind, F, Invocation};
+use crate::workload::{OWN_MODEL, fields_with_own_model as fields};
 
 /// The timeout for one call, including retries.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
@@ -75,6 +75,8 @@ struct Thread {
     seqs: Vec<Seq>,
     /// The last key that it got a response for, which therefore exists.
     last_name: Option<String>,
+    /// The key whose model it has tried to retire, and will reinstate.
+    retired_name: Option<String>,
 }
 
 /// An operation with the data needed to send it.
@@ -112,6 +114,7 @@ impl Clients {
                 rng,
                 seqs: Vec::new(),
                 last_name: None,
+                retired_name: None,
             };
             threads.spawn(thread.run());
         }
@@ -174,8 +177,8 @@ impl Thread {
             epoch = epoch.saturating_sub(self.rng.random_range(1..=EPOCHS_BACK));
         }
 
-        let name = format!("{epoch}/{}", self.rng.random_range(0..KEYS_PER_EPOCH));
-        let other = format!("{epoch}/{}", self.rng.random_range(0..KEYS_PER_EPOCH));
+        let mut name = format!("{epoch}-{}", self.rng.random_range(0..KEYS_PER_EPOCH));
+        let mut other = format!("{epoch}-{}", self.rng.random_range(0..KEYS_PER_EPOCH));
         let usual = self.rng.random_range(0..10) < 7;
         let variant = if usual {
             0
@@ -188,7 +191,24 @@ impl Thread {
         let digest = hex::encode(sha3_256(output.as_bytes()));
 
         let invocation = match self.rng.random_range(0..100) {
-            0..55 => Invocation::Get { key },
+            0..45 => Invocation::Get { key },
+            45..48 => {
+                other.clone_from(&name);
+                let successor = key.clone();
+                Invocation::Supersede { key, successor }
+            }
+            48..50 if self.retired_name.is_none() => {
+                self.retired_name = Some(name.clone());
+                Invocation::RetireModel { key }
+            }
+            48..55 => match self.retired_name.take() {
+                Some(retired) => {
+                    name = retired;
+                    let key = self.key(&name)?;
+                    Invocation::ReinstateModel { key }
+                }
+                None => Invocation::Get { key },
+            },
             55..83 => Invocation::Set {
                 key,
                 output: digest,
@@ -204,16 +224,9 @@ impl Thread {
             },
             92..95 => Invocation::Supersede { key, successor },
             95 if self.last_name.is_some() => {
-                let name = self.last_name.clone().unwrap_or(name);
-                let invocation = Invocation::Attest {
-                    key: self.key(&name)?,
-                };
-                return Ok(PlannedOp {
-                    invocation,
-                    name,
-                    output,
-                    other,
-                });
+                name = self.last_name.clone().unwrap_or(name);
+                let key = self.key(&name)?;
+                Invocation::Attest { key }
             }
             _ if self.seqs.is_empty() => Invocation::Get { key },
             _ => {
@@ -285,6 +298,18 @@ impl Thread {
                 let superseded = client.supersede(old, successor, reason, changes).await;
                 Completion::of_supersede(tenant, superseded)
             }
+            Invocation::RetireModel { .. } => {
+                let next = model("next");
+                let retired = client
+                    .supersede_model(&model(name), &next, reason, changes)
+                    .await;
+                Completion::of_model_change(F::RetireModel, tenant, retired)
+            }
+            Invocation::ReinstateModel { .. } => {
+                let entries = client.reinstate_model(&model(name), reason, changes).await;
+                let entry = entries.map(|mut entries| entries.swap_remove(0));
+                Completion::of_model_change(F::ReinstateModel, tenant, entry)
+            }
             Invocation::Receipt { seq } => {
                 let receipt = client.receipt(Seq(*seq)).await;
                 Completion::of_receipt(tenant, receipt)
@@ -316,4 +341,11 @@ impl Thread {
 
 fn fingerprint(name: &str) -> anyhow::Result<Fingerprint> {
     Ok(fields(name).to_fingerprint_fields()?.fingerprint())
+}
+
+fn model(name: &str) -> Model {
+    Model {
+        name: OWN_MODEL.to_owned(),
+        version: name.to_owned(),
+    }
 }

@@ -52,6 +52,8 @@ struct Running {
     shape: Shape,
     world: World,
     keys: Vec<String>,
+    /// The key whose model was retired last, until its reinstatement is invoked.
+    retired: Option<String>,
     agenda: BinaryHeap<Reverse<(u64, u64, Next)>>,
     calls: Vec<PendingCall>,
     process: BTreeMap<u64, u64>,
@@ -62,15 +64,16 @@ struct Running {
 
 /// Generates the run for a seed.
 pub(crate) fn run(seed: u64, shape: Shape) -> RandomRun {
-    let mut world = World::new();
+    let mut world = World::with_newest_rules();
     let keys = (0..shape.keys)
-        .map(|at| world.key(&format!("key {at}")))
+        .map(|at| world.key(&format!("key-{at}")))
         .collect();
     let mut running = Running {
         rng: Rng::seed_from_u64(seed),
         shape,
         world,
         keys,
+        retired: None,
         agenda: BinaryHeap::new(),
         calls: Vec::new(),
         process: (0..shape.threads).map(|thread| (thread, thread)).collect(),
@@ -111,7 +114,7 @@ impl Running {
                     self.world.tick(now_ns);
                 }
                 let PendingCall { invocation, id, .. } = self.calls[call].clone();
-                self.calls[call].response = Some(self.world.invoke(now_ns, id, &invocation));
+                self.calls[call].response = self.world.try_invoke(now_ns, id, &invocation);
             }
             Next::Response { call } => self.response(now_ns, call),
         }
@@ -208,7 +211,7 @@ impl Running {
     fn random_invocation(&mut self) -> Invocation {
         let key = self.any_key();
         let output = output(["a", "b", "c"][self.rng.random_range(0..3)]);
-        match self.rng.random_range(0..20) {
+        match self.rng.random_range(0..24) {
             0..=8 => Invocation::Get { key },
             9..=14 => Invocation::Set {
                 key,
@@ -217,14 +220,18 @@ impl Running {
             },
             15..=16 => Invocation::Revoke { key, output },
             17..=18 => Invocation::Reinstate { key, output },
-            _ => {
+            19..=20 => {
                 let successor = self.any_key();
-                if successor == key {
-                    Invocation::Get { key }
-                } else {
-                    Invocation::Supersede { key, successor }
-                }
+                Invocation::Supersede { key, successor }
             }
+            21 => {
+                self.retired = Some(key.clone());
+                Invocation::RetireModel { key }
+            }
+            _ => match self.retired.take() {
+                Some(key) => Invocation::ReinstateModel { key },
+                None => Invocation::Get { key },
+            },
         }
     }
 

@@ -10,12 +10,12 @@ use candor_client::Fields as _;
 use candor_jepsen::history::{Invocation, OpResult, Response};
 use candor_jepsen::workload;
 use candor_ledger::digest::sha3_256;
-use candor_ledger::entry::{ClusterId, Genesis, LogKeys, Member, Metadata, Subject};
+use candor_ledger::entry::{ClusterId, Genesis, LogKeys, Member, Metadata, Model, Subject};
 use candor_ledger::fingerprint::{Fingerprint, FingerprintFields};
 use candor_ledger::ids::{NodeId, RequestId};
 use candor_ledger::rules::{
-    self, Get, Item, MemoryState, Operation, Outcome, Params, RULES_V1, Request, Revoke, Set,
-    Stamp, Supersede,
+    self, Get, Item, MemoryState, ModelSupersede, Operation, Outcome, Params, RULES_NEWEST,
+    RULES_V1, Request, Revoke, Set, Stamp, Supersede,
 };
 use candor_ledger::signature::{CosignerKey, SigningKeys};
 use candor_ledger::time::Micros;
@@ -39,9 +39,13 @@ pub(crate) static COSIGNERS: LazyLock<Vec<CosignerKey>> = LazyLock::new(|| {
     (1..=3).map(key).collect()
 });
 
-/// A ledger with only its genesis entry.
-static FIRST: LazyLock<World> = LazyLock::new(|| {
+/// Ledgers with only their genesis entry. The corpus is made from the first.
+static FIRST: LazyLock<World> = LazyLock::new(|| genesis(RULES_V1));
+static NEWEST: LazyLock<World> = LazyLock::new(|| genesis(RULES_NEWEST));
+
+fn genesis(rules: u32) -> World {
     let mut world = World {
+        rules,
         state: MemoryState::new(),
         lines: Vec::new(),
         commands: 0,
@@ -57,17 +61,18 @@ static FIRST: LazyLock<World> = LazyLock::new(|| {
         cluster_id: ClusterId([0xc1; 16]),
         keys: LogKeys::of(KEYS.key_set()),
         members: COSIGNERS.iter().map(member).collect(),
-        rules: RULES_V1,
+        rules,
         params: Params::DEFAULT,
         former: None,
     };
     world.command(0, &[Item::Genesis(Box::new(genesis))], true);
     world
-});
+}
 
 /// The ledger and its state.
 #[derive(Clone)]
 pub(crate) struct World {
+    rules: u32,
     state: MemoryState,
     pub(crate) lines: Vec<String>,
     commands: u64,
@@ -81,9 +86,18 @@ impl World {
         FIRST.clone()
     }
 
+    /// Returns a world with refreshes, in which each key has a model of its own.
+    pub(crate) fn with_newest_rules() -> Self {
+        NEWEST.clone()
+    }
+
     /// Returns the key of a named result.
     pub(crate) fn key(&mut self, name: &str) -> String {
-        let fields = workload::fields(name).to_fingerprint_fields().unwrap();
+        let fields = match self.rules {
+            RULES_V1 => workload::fields(name),
+            _ => workload::fields_with_own_model(name),
+        };
+        let fields = fields.to_fingerprint_fields().unwrap();
         let key = format!("{TENANT}/{}", fields.fingerprint().to_hex());
         self.fields.insert(key.clone(), fields);
         key
@@ -108,6 +122,16 @@ impl World {
         id: RequestId,
         invocation: &Invocation,
     ) -> Response {
+        self.try_invoke(now_ns, id, invocation).unwrap()
+    }
+
+    /// Like [`Self::invoke`], but returns `None` if the request is malformed, and has no entry.
+    pub(crate) fn try_invoke(
+        &mut self,
+        now_ns: u64,
+        id: RequestId,
+        invocation: &Invocation,
+    ) -> Option<Response> {
         let request = Request {
             tenant: TENANT.to_owned(),
             actor: ACTOR.to_owned(),
@@ -115,9 +139,8 @@ impl World {
             operation: self.operation(invocation),
         };
         let outcome = self.command(now_ns, &[Item::Client(request)], false);
-        let response = response(outcome, id);
-        assert!(matches!(invocation, Invocation::Receipt { .. }) || !self.lines.is_empty());
-        response
+        let is_malformed = matches!(outcome, Some(Outcome::Malformed(_)));
+        (!is_malformed).then(|| response(outcome, id))
     }
 
     /// Applies a tick, which expires overdue results.
@@ -134,7 +157,7 @@ impl World {
         let stamp = Stamp {
             time: Micros(START_US + now_ns / 1_000),
             seed: sha3_256(&self.commands.to_be_bytes()),
-            rules: RULES_V1,
+            rules: self.rules,
         };
         self.commands += 1;
         let mut decision = rules::decide(&self.state, &stamp, items, closes).unwrap();
@@ -177,6 +200,18 @@ impl World {
                 successor: fingerprint(successor),
                 reason: "newer".to_owned(),
             }),
+            Invocation::RetireModel { key } | Invocation::ReinstateModel { key } => {
+                let from = rules::model_of(&self.fields[key]).unwrap();
+                let to = match invocation {
+                    Invocation::RetireModel { .. } => Model {
+                        name: workload::OWN_MODEL.to_owned(),
+                        version: "next".to_owned(),
+                    },
+                    _ => from.clone(),
+                };
+                let reason = "newer".to_owned();
+                Operation::ModelSupersede(Box::new(ModelSupersede { from, to, reason }))
+            }
             Invocation::Attest { .. } | Invocation::Receipt { .. } => unreachable!("not used here"),
         }
     }
@@ -246,7 +281,7 @@ fn op_result(response: rules::Answer) -> OpResult {
         },
         rules::Answer::Reinstated { version, .. } => OpResult::Reinstated { version },
         rules::Answer::Revoked { version } => OpResult::Revoked { version },
-        rules::Answer::Superseded { .. } => OpResult::Superseded,
+        rules::Answer::Superseded { .. } | rules::Answer::ModelSuperseded => OpResult::Superseded,
         rules::Answer::Written {
             version,
             renewed,
@@ -256,10 +291,9 @@ fn op_result(response: rules::Answer) -> OpResult {
             renewed,
             expires_us: deadline.0,
         },
-        rules::Answer::Attested
-        | rules::Answer::Erased
-        | rules::Answer::ModelSuperseded
-        | rules::Answer::Recorded => unreachable!("not used here"),
+        rules::Answer::Attested | rules::Answer::Erased | rules::Answer::Recorded => {
+            unreachable!("not used here")
+        }
     }
 }
 

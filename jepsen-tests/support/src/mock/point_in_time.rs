@@ -98,7 +98,7 @@ fn effective_state(before: &[Entry], time: Micros, subject: &Subject) -> Effecti
         Body::Write(write) => rules::model_of(&write.fields),
         _ => None,
     });
-    let supersession = before.iter().find(|entry| match &entry.body {
+    let supersession = before.iter().rfind(|entry| match &entry.body {
         Body::ModelSupersede(body) => Some(&body.from) == model.as_ref(),
         _ => false,
     });

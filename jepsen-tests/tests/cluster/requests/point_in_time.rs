@@ -134,8 +134,7 @@ async fn look_up_each_step(inspector: &Client, all: &[Observation]) -> Vec<Histo
     responses
 }
 
-/// Checks the rejections: non-auditors, the future, other tenants' times, and result-only
-/// fingerprints.
+/// Checks the rejections: non-auditors, the future, and other tenants' times.
 async fn refuses(cluster: &Cluster, all: &[Observation], record: Fingerprint) {
     let [service, inspector, reader, other] = clients(cluster);
     let about = all[0].about;
@@ -166,10 +165,7 @@ async fn refuses(cluster: &Cluster, all: &[Observation], record: Fingerprint) {
         assert_eq!(result, is("INVALID_FIELD", field), "{moment:?}");
     }
 
-    assert_eq!(
-        refused(&inspector, record, past).await,
-        is("INVALID_FIELD", "fingerprint")
-    );
+    assert_eq!(refused(&reader, record, past).await.0, "PERMISSION_DENIED");
 
     // Another tenant learns neither an entry's time nor that the results exist.
     assert_eq!(
