@@ -32,6 +32,7 @@ pub(crate) mod compute;
 mod convert;
 pub(crate) mod export;
 pub(crate) mod flight;
+mod link;
 pub(crate) mod models;
 mod prepared;
 pub(crate) mod recipients;

@@ -111,7 +111,10 @@ pub enum Error {
     },
     /// The result's state forbids the operation. The refusal is recorded as an entry, unless the
     /// output is barred under an earlier tenant key or in its other form.
-    #[error("entry {seq}: refused with reason `{reason}`")]
+    #[error(
+        "entry {seq}: refused with reason `{reason}`{}",
+        explain_refusal(reason)
+    )]
     Refused {
         /// The `cache.refused` entry, or else an entry about the barred result.
         seq: Seq,
@@ -181,6 +184,20 @@ pub enum Fault {
     Log,
     /// Nobody: a network failure, an election or a timeout.
     World,
+}
+
+/// Returns what to do about the refusals whose codes do not say.
+fn explain_refusal(reason: &str) -> &'static str {
+    match reason {
+        "model_superseded" => ": that version of the model is retired",
+        "successor_absent" => ": nothing is cached under the successor",
+        "successor_circular" => {
+            ": the successor was itself replaced by this; to roll a model back, reinstate it first"
+        }
+        "superseded" => ": it was replaced or retired before",
+        "version_active" => ": another output is cached by now, so revoke that one first",
+        _ => "",
+    }
 }
 
 impl Error {

@@ -29,7 +29,11 @@ const OTHER_ID_FIELDS: [&str; 7] = [
 ];
 
 /// The fields by which a record names a cached result.
-const RESULT_FIELDS: [&str; 2] = ["fingerprint", "semantic_group"];
+const RESULT_FIELDS: [&str; 3] = [
+    "candor_earlier_fingerprint",
+    "fingerprint",
+    "semantic_group",
+];
 
 const HOUR_MICROS: u64 = 3_600_000_000;
 

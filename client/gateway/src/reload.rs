@@ -171,16 +171,17 @@ fn keep_startup_settings(new: &mut Settings, running: &Settings) -> Vec<&'static
     postponed
 }
 
-/// The token of `candor ops init` cannot erase, which matters only once a route caches.
+/// An older token of `candor ops init` cannot invalidate, which matters only once a route caches.
 async fn warn_of_missing_right(gateway: Arc<Gateway>) {
     let mut modes = gateway.routes.iter().map(|route| route.settings.cache);
     if modes.any(|mode| mode != CacheMode::Off)
         && let Ok(Some(token_holder)) = gateway.client.caller().await
+        && !token_holder.may("invalidate")
         && !token_holder.may("write")
     {
         tracing::warn!(
-            "a route caches, but the gateway's token lacks the right `write`: a response stays \
-             cached if its person or decision is erased in the second in which the call ends"
+            "a route caches, but the gateway's token lacks the right `invalidate`: a response stays \
+             cached after `no-cache`, and after the provider has changed the model's version"
         );
     }
 }

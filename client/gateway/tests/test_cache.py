@@ -99,6 +99,21 @@ class Cache(unittest.TestCase):
         run("cache", "reinstate-model", version, "--reason", "a rollback")
         wait_for(lambda: self.outcomes(1) == ["hit"], lambda: "it is not cached again")
 
+    def test_a_revocation_holds_when_the_provider_returns_to_its_version(self):
+        self.model = f"changing-{self.model}"
+
+        def cached(seed):
+            wait_for(lambda: self.outcomes(1, seed=seed) == ["hit"], lambda: "it is not cached")
+            return self.send(seed=seed).headers["x-candor-fingerprint"]
+
+        before, after = cached(1), cached(2)
+        run("cache", "revoke", before, "--reason", "wrong")
+        for seed, self.upstream.version in [(3, "2026-02"), (4, "2026-01")]:
+            cached(seed)
+        self.assertNotEqual(cached(2), after)
+        run("cache", "revoke", after, "--reason", "wrong")
+        self.assertEqual(self.outcomes(3, seed=1) + self.outcomes(3, seed=2), ["miss"] * 6)
+
     def test_a_stream_does_not_wait_for_an_identical_one(self):
         both_arrived = threading.Barrier(2, timeout=TIMEOUT_S)
 

@@ -83,8 +83,8 @@ pub(crate) fn raw_answer(answer: sdk::Answer<Bytes>) -> RawAnswer {
 /// A cached result as Python names it.
 #[derive(FromPyObject)]
 pub(crate) enum Target {
-    Fields(Fields),
-    Fingerprint(String),
+    Fields(Py<Fields>),
+    Text(String),
 }
 
 impl Target {
@@ -92,9 +92,9 @@ impl Target {
     /// fingerprint under each tenant key, and the current key's comes first.
     async fn results(&self, client: &Client) -> Result<Vec<(Fingerprint, sdk::AuditTrail)>, Error> {
         let subjects = match self {
-            Self::Fingerprint(text) => vec![text.clone()],
+            Self::Text(text) => vec![text.clone()],
             Self::Fields(fields) => {
-                let fingerprints = client.fingerprints(fields)?;
+                let fingerprints = client.fingerprints(fields.get())?;
                 fingerprints.iter().map(ToString::to_string).collect()
             }
         };
@@ -176,7 +176,9 @@ impl Target {
             deliveries.extend(client.recipients(fingerprint).await?);
         }
 
+        // The results of different keys may be linked.
         deliveries.sort_by_key(|delivery| delivery.entry);
+        deliveries.dedup_by_key(|delivery| delivery.entry);
         let to_json = |delivery: &sdk::Delivery| delivery.to_json().to_string();
         Ok(deliveries.iter().map(to_json).collect())
     }

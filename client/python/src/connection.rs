@@ -336,7 +336,7 @@ impl Connection {
     fn evidence<'py>(
         &self,
         py: Python<'py>,
-        subject: String,
+        subject: Target,
         wait: Option<f64>,
         contents: bool,
         entry: Option<u64>,
@@ -348,6 +348,10 @@ impl Connection {
                 .transpose()
                 .map_err(|error| field_error("wait_for_witness", format!("is invalid: {error}")))?;
 
+            let subject = match subject {
+                Target::Text(text) => text,
+                fields @ Target::Fields(_) => fields.fingerprint(&client).await?.to_string(),
+            };
             let parsed = client.subject(&subject).await?;
             let entry = entry.map(Seq);
             if contents && let Subject::Fingerprint(fingerprint) = parsed {

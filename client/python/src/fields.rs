@@ -27,7 +27,7 @@ enum Pattern {
 /// The prompt that was asked in place of a canonical one.
 #[derive(FromPyObject)]
 enum Original {
-    Fields(Fields),
+    Fields(Py<Fields>),
     Text(String),
 }
 
@@ -110,8 +110,10 @@ impl Fields {
 
         let original = match original {
             Original::Text(text) => TaggedDigest::sha3(sha3_256(text.as_bytes())).to_string(),
-            Original::Fields(Self(Pattern::Exact(exact))) => exact.fields.prompt_hash,
-            Original::Fields(_) => return Err(not_exact("original")),
+            Original::Fields(fields) => match &fields.get().0 {
+                Pattern::Exact(exact) => exact.fields.prompt_hash.clone(),
+                _ => return Err(not_exact("original")),
+            },
         };
         Ok(Self(Pattern::Semantic(
             canonical.semantic(original, similarity),

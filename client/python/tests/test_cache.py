@@ -31,7 +31,7 @@ class CacheTest(ClusterTest):
         return candor.request_fields(self.request(prompt), version, "a100")
 
     def evidence(self, fields, **options):
-        return self.client.evidence(self.client.fingerprint(fields), contents=True, **options)
+        return self.client.evidence(fields, contents=True, **options)
 
     def verify(self, evidence, **options):
         return candor.verify(evidence, DIRECTORY / "policy", **options)
@@ -186,7 +186,7 @@ class GetOrCompute(CacheTest):
             with self.assertRaises(candor.Unavailable):
                 client.get_or_compute(self.fields(), self.fail, 60)
             with self.assertWarnsRegex(candor.CandorWarning, "without being recorded"):
-                answer = client.get_or_compute(self.fields(), str, 60, recording="best-effort")
+                answer = client.get_or_compute(self.fields(), str, 60, recording="best_effort")
             self.assertEqual(answer, "")
         self.assertLess(time.monotonic() - started, 30)
 

@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use candor_ledger::entry::Metadata;
+use candor_ledger::entry::{Metadata, Params};
 use candor_ledger::fingerprint::{FieldError, Fingerprint, Pattern};
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
@@ -139,6 +139,13 @@ impl Client {
         options: ComputeOptions,
     ) -> Result<Begun, Error> {
         self.inner.ensure_writer()?;
+        // The nodes would refuse it only after the caller has paid for an output.
+        let ttl_ms_max = Params::DEFAULT.ttl_ms_max;
+        if !(1..=ttl_ms_max).contains(&request.ttl_ms) {
+            let problem = format!("must be between 1 and {ttl_ms_max} milliseconds");
+            return Err(FieldError::new("ttl", problem).into());
+        }
+
         let fingerprint = self.fingerprint(&request.fields)?;
         let mut call = Box::new(Computation {
             record: CallRecord::new(self, &request, &options)?,

@@ -224,7 +224,7 @@ impl Client {
     }
 
     /// Returns a version, and each of its generations that a gateway uses or would move on to.
-    async fn generations(
+    pub(super) async fn generations(
         &self,
         model: &Model,
         counts: Option<&BTreeMap<Model, u64>>,

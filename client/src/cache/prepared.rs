@@ -1,5 +1,7 @@
 //! An output as it is sent: encrypted, and with the other names that it may have in the ledger.
 
+use std::collections::BTreeSet;
+
 use candor_ledger::entry::{Params, Subject};
 use candor_ledger::fingerprint::{FieldError, Fingerprint, Pattern};
 use candor_ledger::ids::{RequestId, Seq};
@@ -14,8 +16,8 @@ use crate::transport::inner::Inner;
 use crate::transport::register::TenantState;
 use crate::verify::tagged;
 
-/// The earlier tenant keys under which a bar is looked for. More would exceed a node's limit.
-const EARLIER_KEYS_MAX: usize = 64;
+/// No further earlier key is used beyond this many aliases, to stay within a node's limit.
+const ALIASES_MAX: usize = 900;
 
 /// One output to store.
 pub(super) struct PreparedSet {
@@ -26,10 +28,10 @@ pub(super) struct PreparedSet {
     pub(super) item: SetItem,
     pub(super) subject: Subject,
     /// The fingerprints that must not be REVOKED.
-    pub(super) guards: Vec<Fingerprint>,
+    guards: Vec<Fingerprint>,
     /// The same output in the other form, first, and then in both forms under each earlier key.
     /// Before version 6 of the rules there is only one form.
-    pub(super) aliases: Vec<(Fingerprint, [u8; 32])>,
+    aliases: Vec<(Fingerprint, [u8; 32])>,
 }
 
 impl PreparedSet {
@@ -112,7 +114,11 @@ impl PreparedSet {
         if self.has_result_service {
             self.aliases.push(name(key, self.form.other())?);
         }
-        for earlier in key.earlier().iter().rev().take(EARLIER_KEYS_MAX) {
+        for earlier in key.earlier().iter().rev() {
+            if self.guards.len() + self.aliases.len() > ALIASES_MAX {
+                break;
+            }
+
             self.aliases.push(name(earlier, OutputForm::Shared)?);
             if self.has_result_service {
                 self.aliases.push(name(earlier, OutputForm::OwnKey)?);
@@ -136,23 +142,34 @@ impl PreparedSet {
         self.guards.len() + self.aliases.len()
     }
 
-    /// The node reports the first alias that matches, so those that can only bar come first.
+    /// Returns the guards and the aliases. The node reports the first that matches, so those that can
+    /// only bar come first.
+    pub(super) fn names(&self) -> impl Iterator<Item = (Fingerprint, Option<[u8; 32]>)> {
+        let guards = self.guards.iter().map(|guard| (*guard, None));
+        let aliases = self.aliases.iter().rev();
+        guards.chain(aliases.map(|(fingerprint, output)| (*fingerprint, Some(*output))))
+    }
+
+    /// Returns the fingerprints at these positions of [`Self::names`] that are under earlier keys.
+    pub(super) fn earlier_among(&self, positions: &[u32]) -> BTreeSet<Fingerprint> {
+        let own = self.item.fields.fingerprint();
+        let names = (0..).zip(self.names()).skip(self.plain.guards.len());
+        names
+            .filter(|(position, (other, _))| positions.contains(position) && *other != own)
+            .map(|(_, (other, _))| other)
+            .collect()
+    }
+
     pub(super) fn to_wire(&self, id: RequestId) -> wire::StoreItem {
-        let guards = self.guards.iter().map(|fingerprint| wire::Alias {
+        let to_wire = |(fingerprint, output): (Fingerprint, Option<[u8; 32]>)| wire::Alias {
             fingerprint: fingerprint.to_string(),
-            output_hash: String::new(),
-        });
-        let to_wire = |(fingerprint, output): &(Fingerprint, [u8; 32])| wire::Alias {
-            fingerprint: fingerprint.to_string(),
-            output_hash: tagged(output),
+            output_hash: output.as_ref().map(tagged).unwrap_or_default(),
         };
 
         wire::StoreItem {
             item: Some(set_item(&self.item, id)),
             replace: self.item.is_refresh,
-            aliases: guards
-                .chain(self.aliases.iter().rev().map(to_wire))
-                .collect(),
+            aliases: self.names().map(to_wire).collect(),
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::batch_read::RECORDS_MAX;
 use candor_ledger::entry::{Body, Entry, SemanticMatch, Subject, Write, tenant};
-use candor_ledger::fingerprint::Fingerprint;
+use candor_ledger::fingerprint::{FieldError, Fingerprint, Pattern};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
@@ -153,7 +153,7 @@ impl Delivery {
             stored_in.unwrap_or_default(),
             persons,
             version.unwrap_or_default(),
-            self.fingerprint.to_hex(),
+            self.fingerprint.to_string(),
             self.persons.note().to_owned(),
         ]
     }
@@ -215,23 +215,31 @@ impl Client {
     /// is recorded in the ledger.
     ///
     /// # Errors
-    /// [`Error::Field`] if the fingerprint has no result. See [`Error`] for the rest.
+    /// [`Error::Field`] if the fingerprint has no result, or is `result-only`. See [`Error`] for the rest.
     #[compiled_once]
     pub async fn recipients(&self, fingerprint: Fingerprint) -> Result<Vec<Delivery>, Error> {
         self.await_committed().await?;
         let own = self.existing_result_trail(fingerprint).await?;
 
+        let is_result_only = |write: &Write| write.fields.pattern() == Pattern::ResultOnly;
+        if own.writes().any(|(_, write)| is_result_only(write)) {
+            let problem = "is `result-only`: it is never served, and each of its outputs went only to the call that computed it";
+            return Err(FieldError::new("fingerprint", problem).into());
+        }
+
+        let mut results = self.related(&own).await?;
+        results.push((fingerprint, Some(own)));
+
         let mut deliveries = Vec::new();
-        for trail in self.related_trails(&own).await?.iter().chain([&own]) {
-            let Some(fingerprint) = trail.fingerprint() else {
-                continue;
-            };
-            let calls = self.records_naming(fingerprint, RecordKind::Inference);
+        for (fingerprint, trail) in results {
+            let calls = self.records_naming(fingerprint, RecordKind::Inference.name());
             let mut calls = calls.await?;
             calls.retain(|call| names(call) == Some(fingerprint));
-            self.add_unnamed_first_calls(trail, &mut calls).await?;
+            if let Some(trail) = &trail {
+                self.add_unnamed_first_calls(trail, &mut calls).await?;
+            }
 
-            let mut found = join(fingerprint, trail, &calls);
+            let mut found = join(fingerprint, trail.as_ref(), &calls);
             for chunk in found.chunks_mut(RECORDS_MAX) {
                 self.read_person_ids(chunk).await?;
             }
@@ -311,7 +319,7 @@ impl Client {
 /// the principal of an entry can say whom that was for.
 fn join<'c>(
     fingerprint: Fingerprint,
-    trail: &AuditTrail,
+    trail: Option<&AuditTrail>,
     calls: &'c [Entry],
 ) -> Vec<(Delivery, Option<Record<'c>>)> {
     let mut served = BTreeMap::new();
@@ -326,7 +334,8 @@ fn join<'c>(
     let mut deliveries: Vec<(Delivery, Option<Record<'c>>)> = Vec::new();
     let mut lookups = BTreeSet::new();
     // Newest first, because a lookup that was retried got its answer from the last attempt.
-    for entry in trail.entries.iter().rev().map(|event| &event.entry) {
+    let events = trail.iter().flat_map(|trail| &trail.entries);
+    for entry in events.rev().map(|event| &event.entry) {
         let Body::ReadHit(hit) = &entry.body else {
             continue;
         };
@@ -348,7 +357,7 @@ fn join<'c>(
         deliveries.push((delivery, call));
     }
 
-    for (event, write) in trail.writes() {
+    for (event, write) in trail.into_iter().flat_map(AuditTrail::writes) {
         let mut delivery = Delivery::new(&event.entry, fingerprint, DeliveryKind::Computed);
         delivery.version = Some(write.version);
         delivery.stored_in = Some(event.entry.seq);

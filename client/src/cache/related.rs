@@ -1,12 +1,13 @@
 //! Finds the results that hold the same answer as another: the streamed and the plain form of a
-//! request, and the prompts whose answers the semantic cache found to agree.
+//! request, the request under another generation of its model or another tenant key, and the prompts
+//! whose answers the semantic cache found to agree.
 
 use std::collections::BTreeSet;
 
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::Entry;
-use candor_ledger::fingerprint::{FieldError, Fingerprint, Pattern};
-use candor_ledger::search_names;
+use candor_ledger::entry::{Entry, tenant};
+use candor_ledger::fingerprint::{FieldError, Fingerprint, FingerprintFields, Pattern};
+use candor_ledger::{rules, search_names};
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::schema::{RecordKind, field};
@@ -48,46 +49,88 @@ impl Client {
         })
     }
 
-    /// Returns the lifecycles of the other results that hold the answer of this one.
+    /// Returns the other fingerprints that may hold the answer of this one, each with its lifecycle
+    /// if it has a result.
     #[compiled_once]
-    pub(super) async fn related_trails(&self, own: &AuditTrail) -> Result<Vec<AuditTrail>, Error> {
+    pub(super) async fn related(
+        &self,
+        own: &AuditTrail,
+    ) -> Result<Vec<(Fingerprint, Option<AuditTrail>)>, Error> {
         let mut seen = BTreeSet::from_iter(own.fingerprint());
         let mut groups = BTreeSet::new();
         let mut related = Vec::new();
 
-        let mut next = self.neighbours(own, &mut groups).await?;
+        let versions = self.gateway_generations(own).await?;
+        let mut next = self.neighbours(own, &versions, &mut groups).await?;
         while !next.is_empty() {
             let mut batch = next.split_off(next.len().saturating_sub(READS_MAX));
             batch.retain(|fingerprint| seen.insert(*fingerprint));
 
-            let reads = batch.into_iter().map(|other| self.result_trail(other));
-            for trail in try_join_all(reads).await?.into_iter().flatten() {
-                next.extend(self.neighbours(&trail, &mut groups).await?);
-                related.push(trail);
+            let trails = try_join_all(batch.iter().map(|other| self.result_trail(*other))).await?;
+            for trail in trails.iter().flatten() {
+                next.extend(self.neighbours(trail, &versions, &mut groups).await?);
             }
+            related.extend(batch.into_iter().zip(trails));
         }
         Ok(related)
     }
 
-    /// Returns a result's other forms, and the members of its group unless `groups` has that.
+    /// Returns the generations of a result's model version, if a gateway has cached it.
+    async fn gateway_generations(&self, own: &AuditTrail) -> Result<Vec<String>, Error> {
+        let fields = own.newest_write().map(|(_, write)| &write.fields);
+        let of_gateway = fields.filter(|fields| !forms::others(fields).is_empty());
+        let Some(mut model) = of_gateway.and_then(rules::model_of) else {
+            return Ok(Vec::new());
+        };
+
+        if let Some((version, number)) = model.version.rsplit_once('+')
+            && number.parse::<u32>().is_ok()
+        {
+            model.version = version.to_owned();
+        }
+        let generations = self.generations(&model, None).await?;
+        Ok(generations.into_iter().map(|model| model.version).collect())
+    }
+
+    /// Returns the fingerprints that one result leads to. That includes the members of its group
+    /// unless `groups` has it.
     async fn neighbours(
         &self,
         trail: &AuditTrail,
+        versions: &[String],
         groups: &mut BTreeSet<Fingerprint>,
     ) -> Result<Vec<Fingerprint>, Error> {
         let Some((event, write)) = trail.newest_write() else {
             return Ok(Vec::new());
         };
-        let forms = forms::others(&write.fields);
-        let mut found: Vec<_> = forms.iter().map(|form| form.fingerprint()).collect();
+        let own = write.fields.fingerprint();
+
+        let mut found = Vec::new();
+        for mut form in forms::others(&write.fields)
+            .into_iter()
+            .chain([write.fields.clone()])
+        {
+            found.push(form.fingerprint());
+            for version in versions {
+                if let FingerprintFields::Exact(key) | FingerprintFields::Semantic(key) = &mut form
+                {
+                    key.model_version.clone_from(version);
+                }
+                found.push(form.fingerprint());
+            }
+        }
+        if tenant::key_id(&event.entry).is_some() {
+            found.extend(self.linked(own).await?);
+        }
         if write.fields.pattern() != Pattern::Semantic {
             return Ok(found);
         }
 
         // An earlier record of this prompt is about an answer that it no longer has.
-        let own = write.fields.fingerprint();
         let first_write = trail.first_write_of(write.version).unwrap_or(event);
-        let prompts = self.records_naming(own, RecordKind::SemanticPrompt).await?;
+        let prompts = self
+            .records_naming(own, RecordKind::SemanticPrompt.name())
+            .await?;
         let mut memberships = prompts
             .iter()
             .filter(|entry| entry.seq > first_write.entry.seq)
@@ -97,7 +140,7 @@ impl Client {
         };
 
         if groups.insert(group) {
-            let prompts = self.records_naming(group, RecordKind::SemanticPrompt);
+            let prompts = self.records_naming(group, RecordKind::SemanticPrompt.name());
             let prompts = prompts.await?;
             let members = prompts.iter().filter_map(membership);
             let members = members.filter(|(_, other)| *other == group);
@@ -110,12 +153,12 @@ impl Client {
     pub(super) async fn records_naming(
         &self,
         fingerprint: Fingerprint,
-        kind: RecordKind,
+        kind: &str,
     ) -> Result<Vec<Entry>, Error> {
         let digest = TaggedDigest::sha3(fingerprint.0).to_string();
         let search = Search {
             trace_id: Some(search_names::reference(&digest)),
-            kind: Some(kind.name().to_owned()),
+            kind: Some(kind.to_owned()),
             ..Search::default()
         };
         let found = self.find_rest(NextPage::new([search])).await?;

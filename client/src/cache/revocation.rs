@@ -20,10 +20,11 @@ use crate::verify::{change, tagged};
 #[non_exhaustive]
 pub struct Revocations {
     /// The change of the result that the caller named. If it had taken effect before, and only the
-    /// related results were left, this is the earlier entry.
+    /// related results were left, this is the earlier entry. If that result was superseded, it is the
+    /// first of the related changes.
     pub requested: Revoked,
-    /// The changes of the related results: the request's streamed and plain forms, and the prompts
-    /// that have the same answer in the semantic cache.
+    /// The changes of the related results: the request's streamed and plain forms, also under other
+    /// tenant keys and generations, and the prompts that have the same answer in the semantic cache.
     pub related: Vec<Revoked>,
     /// Why related results may be left. Repeating the call changes them.
     pub failure: Option<Error>,
@@ -144,8 +145,12 @@ impl Client {
         let requested = self.change_result(fingerprint, output, request).await;
         let may_be_repeat = matches!(&requested, Err(Error::Refused { reason, .. })
             if reason == "revoked" || reason == "not_revoked");
+        // A gateway may have cached the same request again, under the model's next generation.
+        let is_superseded = request.op == Op::CacheRevoke
+            && matches!(&requested, Err(Error::Refused { reason, .. }) if reason == "superseded");
         if let Err(error) = &requested
             && !may_be_repeat
+            && !is_superseded
         {
             return Err(error.clone());
         }
@@ -160,7 +165,7 @@ impl Client {
             own = latest
                 .filter(|event| event.entry.op() == request.op)
                 .cloned();
-            if own.is_none() && requested.is_err() {
+            if own.is_none() && may_be_repeat {
                 return Ok(());
             }
             self.change_related(&trail, output, request, &mut related)
@@ -173,6 +178,7 @@ impl Client {
             (Err(_), Some(own)) if !related.is_empty() || failure.is_some() => {
                 self.earlier_change(&own).await?
             }
+            (Err(_), None) if !related.is_empty() => related.remove(0),
             (Err(refusal), _) => return Err(refusal),
         };
         Ok(Revocations {
@@ -194,7 +200,8 @@ impl Client {
         let mut revocations = own.entries.iter().rev().filter_map(revocation_of);
         let cause = revocations.find(|revocation| revocation.output_hash == output);
 
-        for trail in self.related_trails(own).await? {
+        for (fingerprint, trail) in self.related(own).await? {
+            let Some(trail) = trail else { continue };
             let standing = trail.standing_revocation().and_then(revocation_of);
             let output = match (request.op, standing, trail.newest_write()) {
                 (Op::CacheRevoke, None, Some((_, write))) => write.output_hash,
@@ -205,9 +212,6 @@ impl Client {
                     standing.output_hash
                 }
                 _ => continue,
-            };
-            let Some(fingerprint) = trail.fingerprint() else {
-                continue;
             };
 
             match self.change_result(fingerprint, output, request).await {

@@ -42,7 +42,8 @@ const ROUNDS_MAX: usize = 4;
 
 /// What the node made of one output.
 enum Stored {
-    Written(Box<Attested>),
+    /// With the positions of the aliases that have results.
+    Written(Box<Attested>, Vec<u32>),
     Alias(wire::AliasMatch),
 }
 
@@ -144,9 +145,9 @@ impl Client {
         set: &PreparedSet,
         wait: Wait,
     ) -> Result<Attested, Error> {
-        self.check_bars(set).await?;
+        let known = self.check_bars(set).await?;
 
-        let outcome = self.send_set(set, wait).await;
+        let mut outcome = self.send_set(set, wait).await;
         if let Err(Error::Conflict { held, .. }) = &outcome
             && set.item.is_refresh
             && let Ok(held) = TaggedDigest::parse(held)
@@ -155,33 +156,50 @@ impl Client {
             let options = ChangeOptions::default();
             self.revoke_alone(fingerprint, held.bytes, REFRESH_REASON, options)
                 .await?;
-            return self.send_set(set, wait).await;
+            outcome = self.send_set(set, wait).await;
+        }
+
+        if outcome.as_ref().is_ok_and(|written| !written.renewed) {
+            self.link_earlier(set, &known).await;
         }
         outcome
     }
 
     /// Before version 6 of the rules, the client itself reads whether a guard or an alias bars a set.
-    async fn check_bars(&self, set: &PreparedSet) -> Result<(), Error> {
+    /// Returns the positions of those that have results.
+    async fn check_bars(&self, set: &PreparedSet) -> Result<Vec<u32>, Error> {
         if set.has_result_service {
-            return Ok(());
+            return Ok(Vec::new());
         }
 
-        let guards = set.guards.iter().map(|guard| (*guard, None));
-        let aliases = set
-            .aliases
-            .iter()
-            .map(|(other, output)| (*other, Some(*output)));
-        let check = async |(fingerprint, output)| match self.result_trail(fingerprint).await {
-            Ok(trail) => trail
-                .and_then(|trail| find_bar(&trail, output))
-                .map_or(Ok(()), Err),
+        let reads = set.names().map(|(other, _)| self.result_trail(other));
+        let trails = match try_join_all(reads).await {
             // A token that may only write could always store.
-            Err(error) if error.error_code() == Some(ErrorCode::PermissionDenied) => Ok(()),
-            Err(error) => Err(error),
+            Err(error) if error.error_code() == Some(ErrorCode::PermissionDenied) => Vec::new(),
+            trails => trails?,
         };
-        try_join_all(guards.chain(aliases).map(check))
-            .await
-            .map(drop)
+
+        let mut known = Vec::new();
+        for ((position, (_, output)), trail) in (0..).zip(set.names()).zip(&trails) {
+            let Some(trail) = trail else { continue };
+            if let Some(bar) = find_bar(trail, output) {
+                self.link_earlier(set, &[position]).await;
+                return Err(bar);
+            }
+
+            let newest = trail.newest_write().map(|(_, write)| write.output_hash);
+            if output.is_none() || output == newest {
+                known.push(position);
+            }
+        }
+        Ok(known)
+    }
+
+    async fn link_earlier(&self, set: &PreparedSet, positions: &[u32]) {
+        let earlier = set.earlier_among(positions);
+        if !earlier.is_empty() {
+            Box::pin(self.link(set.item.fields.fingerprint(), &earlier)).await;
+        }
     }
 
     async fn send_set(&self, set: &PreparedSet, wait: Wait) -> Result<Attested, Error> {
@@ -224,26 +242,36 @@ impl Client {
         let mut pending = Vec::new();
         for ((set, outcome), bar) in sets.iter_mut().zip(&mut outcomes).zip(bars) {
             match bar {
-                Ok(()) => pending.push((set, outcome)),
+                Ok(known) => pending.push((set, outcome, known)),
                 Err(error) => *outcome = Err(error),
             }
         }
 
         for _ in 0..ROUNDS_MAX {
-            let sent: Vec<_> = pending.iter().map(|(set, _)| &**set).collect();
+            let sent: Vec<_> = pending.iter().map(|(set, ..)| &**set).collect();
             let results = self.send_sets(&sent, wait).await;
 
             let mut again = Vec::new();
-            for ((set, outcome), result) in pending.into_iter().zip(results) {
+            for ((set, outcome, mut known), result) in pending.into_iter().zip(results) {
                 match result {
-                    Ok(Stored::Written(written)) => *outcome = self.with_seal(*written, wait).await,
+                    Ok(Stored::Written(written, reported)) => {
+                        known.extend(reported);
+                        if !written.renewed {
+                            self.link_earlier(set, &known).await;
+                        }
+                        *outcome = self.with_seal(*written, wait).await;
+                    }
                     Ok(Stored::Alias(found)) => match set.follow(&self.inner, &found) {
-                        Ok(()) => again.push((set, outcome)),
-                        Err(error) => *outcome = Err(error),
+                        Ok(()) => again.push((set, outcome, known)),
+                        Err(error) => {
+                            // The caller still gets the output, and so belongs to its recipients.
+                            self.link_earlier(set, &[found.index]).await;
+                            *outcome = Err(error);
+                        }
                     },
                     Err(error @ Error::Conflict { .. }) if set.item.is_refresh => {
                         *outcome = Err(error);
-                        again.push((set, outcome));
+                        again.push((set, outcome, known));
                     }
                     Err(error) => *outcome = Err(error),
                 }
@@ -283,6 +311,7 @@ impl Client {
                 let Some(set) = sets.get(index) else {
                     continue;
                 };
+                let known = result.known_aliases;
                 let result = match result.outcome.ok_or(Unproven::Missing("an outcome"))? {
                     Outcome::Set(result) => result,
                     Outcome::Alias(found) => {
@@ -298,7 +327,7 @@ impl Client {
                 inner.observe_time(result.recorded.as_ref());
                 let context = inner.request_context(&set.subject, request_id);
                 let written = change::verify_set(&context, &set.item, &result, checkpoint.as_ref());
-                let stored = written.map(|written| Stored::Written(Box::new(written)));
+                let stored = written.map(|written| Stored::Written(Box::new(written), known));
                 outcomes.push(to_item_outcome(stored)?);
             }
             Ok(outcomes)
@@ -352,6 +381,7 @@ async fn batch_set(
 
     let to_result = |result| wire::StoreResult {
         outcome: Some(Outcome::Set(result)),
+        known_aliases: Vec::new(),
     };
     let response = channel.cache().batch_set(request).await?;
     Ok(response.map(|response| wire::StoreResponse {

@@ -303,6 +303,13 @@ fn describe_event(entry: &Entry) -> String {
             describe_operation(refused.asked),
             describe_refusal(&refused.refusal)
         ),
+        _ => describe_change(&actor, entry),
+    }
+}
+
+/// Like [`describe_event`], for everything but the writes and lookups of a result.
+fn describe_change(actor: &Escaped<'_>, entry: &Entry) -> String {
+    match &entry.body {
         Body::Supersede(_) if entry.is_refresh() => {
             format!("{actor} ended the result, to replace it with a fresh one")
         }
@@ -347,7 +354,7 @@ fn describe_event(entry: &Entry) -> String {
             escaped(&supersede.to.to_string()),
             escaped(&supersede.reason)
         ),
-        Body::RecordAdd(record) => describe_record(&actor, record),
+        Body::RecordAdd(record) => describe_record(actor, record),
         Body::RecordRead(read) => format!(
             "{actor} read the {} of entry {}",
             escaped(&read.role),
@@ -358,7 +365,7 @@ fn describe_event(entry: &Entry) -> String {
             escaped(&erase.approver),
             escaped(&erase.reason)
         ),
-        other => describe_log_event(&actor, other),
+        other => describe_log_event(actor, other),
     }
 }
 

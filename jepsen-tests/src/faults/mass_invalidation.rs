@@ -162,9 +162,7 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
 
     let ledgers = cluster.compare_ledgers()?;
     invalidated.check_entries(&cluster.entries(leader)?)?;
-    if plan.by == By::Supersession {
-        roll_back(first, plan.results).await?;
-    }
+    roll_back(first, plan).await?;
     Ok(Report {
         took: done - started_at,
         at_kill,
@@ -187,7 +185,11 @@ async fn supersede(client: &Client) -> anyhow::Result<Seq> {
 }
 
 /// Reinstates the model, which must take new results and bring back none of the old ones.
-async fn roll_back(client: &Client, results: u64) -> anyhow::Result<()> {
+async fn roll_back(client: &Client, plan: &Plan) -> anyhow::Result<()> {
+    if plan.by != By::Supersession {
+        return Ok(());
+    }
+
     let options = ChangeOptions::default();
     client
         .reinstate_model(&model("1"), "a rollback", options)
@@ -199,7 +201,9 @@ async fn roll_back(client: &Client, results: u64) -> anyhow::Result<()> {
         renewed.as_deref() == Some("new"),
         "a reinstated model has no results"
     );
-    let last = client.get_verified::<String>(&result(results - 1)).await?;
+    let last = client
+        .get_verified::<String>(&result(plan.results - 1))
+        .await?;
     ensure!(last.is_none(), "a reinstated model brought a result back");
     Ok(())
 }

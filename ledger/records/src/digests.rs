@@ -11,8 +11,9 @@ use crate::schemas::personal::CONTENT_DIGESTS;
 use crate::shape::{self, Shape, Text};
 
 /// Fields whose digests are keyed elsewhere, or are of something that is not personal.
-const EXEMPT: [&str; 13] = [
+const EXEMPT: [&str; 14] = [
     "artifact",
+    "candor_earlier_fingerprint",
     "candor_persons",
     "erasure_target",
     "fingerprint",

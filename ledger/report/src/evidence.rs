@@ -40,7 +40,7 @@ impl VerifiedEvidence {
             // One entry, as in a receipt, tells no story unless its output comes with it.
             Some(Subject::Fingerprint(_)) if entries.len() == 1 && file.contents.is_empty() => {}
             Some(Subject::Fingerprint(_)) => {
-                contents.add_results(&file.evidence, &entries, &proved)
+                contents.add_results(&file.evidence, &entries, &proved);
             }
             Some(subject) => {
                 let case = CaseContents::new(&entries, &proved, StatedTexts::default());

@@ -21,6 +21,7 @@ use candor_proto::tls::{Listener, Reload};
 use futures::StreamExt as _;
 use tokio::sync::watch;
 use tonic::transport::Server;
+use tonic::transport::server::Router;
 
 use crate::api::drain::ConnectionCloser;
 pub use crate::api::drain::wait_for_stop;
@@ -52,11 +53,8 @@ pub struct Listeners<L> {
     pub http: L,
 }
 
-/// Starts the three servers. Their tasks end when the node drains.
-pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Vec<Task> {
-    let env = &api.cluster.env;
-    let stopping = &api.readiness.stopping;
-    let (health_reporter, health) = tonic_health::server::health_reporter();
+/// Returns the server of the client port.
+fn client_services<E: Env>(api: &Arc<Api<E>>) -> Router {
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(candor_proto::FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
@@ -66,7 +64,6 @@ pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Ve
     let mut clients = Server::builder()
         .max_concurrent_streams(CLIENT_STREAMS_MAX)
         .http2_keepalive_interval(Some(PING_INTERVAL))
-        .add_service(health)
         .add_service(
             CacheServiceServer::new(Service(Arc::clone(api)))
                 .max_decoding_message_size(limit)
@@ -99,6 +96,15 @@ pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Ve
         Ok(reflection) => clients = clients.add_service(reflection),
         Err(error) => tracing::error!(problem = %error, "gRPC reflection is unavailable"),
     }
+    clients
+}
+
+/// Starts the three servers. Their tasks end when the node drains.
+pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Vec<Task> {
+    let env = &api.cluster.env;
+    let stopping = &api.readiness.stopping;
+    let (health_reporter, health) = tonic_health::server::health_reporter();
+    let clients = client_services(api).add_service(health);
 
     let peer_service = PeerServiceServer::new(PeerApi::new(
         env.clone(),

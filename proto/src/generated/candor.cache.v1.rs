@@ -774,6 +774,10 @@ pub struct StoreResponse {
 /// The outcome of one item of Store.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StoreResult {
+    /// With `set`: the positions of the aliases that name their fingerprint's newest result or a
+    /// revoked one, whether or not that is served.
+    #[prost(uint32, repeated, tag = "3")]
+    pub known_aliases: ::prost::alloc::vec::Vec<u32>,
     /// Exactly one is set.
     #[prost(oneof = "store_result::Outcome", tags = "1, 2")]
     pub outcome: ::core::option::Option<store_result::Outcome>,

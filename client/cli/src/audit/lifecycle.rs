@@ -332,6 +332,14 @@ fn describe_event(
                 refused.refusal.code()
             ),
         ),
+        _ => describe_change(event, causes),
+    }
+}
+
+/// Like [`describe_event`], for everything but the writes and lookups of a result.
+fn describe_change(event: &TrailEntry, causes: &Causes) -> (&'static str, String) {
+    let actor = escaped(&event.entry.actor);
+    match &event.entry.body {
         Body::Supersede(_) if event.entry.is_refresh() => ("REFRESH", format!("client={actor}")),
         Body::Supersede(body) => ("SUPERSEDE", describe_supersession(&body.by, causes)),
         Body::ModelSupersede(model) if event.entry.reinstates_model() => (

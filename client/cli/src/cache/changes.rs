@@ -151,7 +151,7 @@ fn revoke_or_reinstate(
             let changes = client.reinstate_answer(fingerprint, hash, reason, options);
             ("reinstated", changes.await?)
         };
-        print_changes(action, fingerprint, &changes, output)?;
+        print_changes(action, &changes, output)?;
 
         let problem = "the same answer may remain under other fingerprints";
         match changes.failure {
@@ -165,13 +165,9 @@ fn revoke_or_reinstate(
     })
 }
 
-fn print_changes(
-    action: &str,
-    fingerprint: Fingerprint,
-    changes: &Revocations,
-    output: Output,
-) -> anyhow::Result<ExitCode> {
+fn print_changes(action: &str, changes: &Revocations, output: Output) -> anyhow::Result<ExitCode> {
     let own = &changes.requested;
+    let fingerprint = &own.recorded.entry.subject;
     let hash = TaggedDigest::sha3(own.output_hash).to_string();
     let related: Vec<_> = changes
         .related
@@ -194,9 +190,9 @@ fn print_changes(
         ));
         match related.len() {
             0 => {}
-            1 => text.push("and        1 other result with the same answer"),
+            1 => text.push("and        1 other result of the same request or answer"),
             count => text.push(format_args!(
-                "and        {count} other results with the same answer"
+                "and        {count} other results of the same request or answer"
             )),
         }
         text.push(format_args!("output     {hash}"));

@@ -5,7 +5,7 @@ use candor_ledger::expiry;
 use candor_ledger::rules::{roles, settings};
 use candor_records::view::Record;
 
-const KINDS: [&str; 15] = [
+const KINDS: [&str; 16] = [
     expiry::CONFIRMATION_KIND,
     expiry::DECLARATION_KIND,
     expiry::LIST_KIND,
@@ -13,6 +13,7 @@ const KINDS: [&str; 15] = [
     roles::KIND,
     settings::KIND,
     tenant::KIND,
+    "candor.cache_link",
     "console_task",
     "content_search",
     "erasure",

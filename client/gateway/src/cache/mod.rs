@@ -353,6 +353,14 @@ impl Cache {
             .with_refresh(slot.is_refresh);
         for key in request.former_key.iter().chain([&request.key]) {
             item = item.unless_revoked(key)?;
+
+            // A revocation outlasts a provider's change to another version and back.
+            let mut key = key.clone();
+            let observed = response.observed.as_deref().unwrap_or_default();
+            for name in self.versions.earlier_names(&slot.model().name, observed) {
+                key.fields_mut().model_version = name;
+                item = item.unless_revoked(&key)?;
+            }
         }
         self.client.store(item).await
     }

@@ -51,6 +51,17 @@ impl Versions {
         (previous != version && is_first).then_some(previous)
     }
 
+    /// Returns the names of the first generation of `version` and of the latest, without the current.
+    pub(super) fn earlier_names(&self, model: &str, version: &str) -> Vec<String> {
+        const LATEST_MAX: u32 = 3;
+        let current = self.0.lock().generations.get(&key(model, version)).copied();
+        let current = current.unwrap_or(1);
+        (1..current)
+            .filter(|number| *number == 1 || number + LATEST_MAX >= current)
+            .map(|number| candor_client::generation(version, number))
+            .collect()
+    }
+
     /// Moves on to the next generation of `version`, unless another call has done so since `name`
     /// was found superseded.
     pub(super) fn retire(&self, model: &str, version: &str, name: &str) {

@@ -84,7 +84,7 @@ class Cache(BaseClient):
             ttl: How long the output may be served, in seconds.
             refresh: Whether to compute a new output, which replaces the cached one.
             sealed: Whether to wait for a signed checkpoint, and not only for the commit.
-            recording: With `best-effort`, the call answers even if it cannot be recorded.
+            recording: With `best_effort`, the call answers even if it cannot be recorded.
             decision: The case that the output is for.
             person: The person that it is for. `recipients` lists both.
 
@@ -165,25 +165,25 @@ class Cache(BaseClient):
 
         It needs the right `audit`, and is recorded in the ledger.
         """
-        return _to_past(self._connection.get_as_of(_to_target(fields), *_to_moment(time, entry)))
+        return _to_past(self._connection.get_as_of(to_target(fields), *_to_moment(time, entry)))
 
     def recipients(self, fields: FieldsLike | str) -> list[dict[str, Any]]:
         """Lists every call that received a cached answer, oldest first, with its `persons`."""
-        return [json.loads(call) for call in self._connection.recipients(_to_target(fields))]
+        return [json.loads(call) for call in self._connection.recipients(to_target(fields))]
 
     def revoke(self, fields: FieldsLike | str, reason: str) -> Recorded:
         """Revokes the newest cached result for `fields`, or for a fingerprint string."""
-        return cast(Recorded, self._connection.revoke(_to_target(fields), reason))
+        return cast(Recorded, self._connection.revoke(to_target(fields), reason))
 
     def reinstate(self, fields: FieldsLike | str, reason: str) -> Recorded:
         """Undoes the latest revocation of a cached result."""
-        return cast(Recorded, self._connection.reinstate(_to_target(fields), reason))
+        return cast(Recorded, self._connection.reinstate(to_target(fields), reason))
 
     def supersede(
         self, fields: FieldsLike | str, successor: FieldsLike | str, reason: str
     ) -> Recorded:
         """Replaces a cached result with another one, which must be cached already."""
-        call = self._connection.supersede(_to_target(fields), _to_target(successor), reason)
+        call = self._connection.supersede(to_target(fields), to_target(successor), reason)
         return cast(Recorded, call)
 
     def retire_model(
@@ -282,26 +282,26 @@ class AsyncCache(BaseClient):
         self, fields: FieldsLike | str, time: TimeBound | None = None, *, entry: int | None = None
     ) -> PastResult:
         """See `Client.get_as_of`."""
-        call = self._connection.get_as_of(_to_target(fields), *_to_moment(time, entry))
+        call = self._connection.get_as_of(to_target(fields), *_to_moment(time, entry))
         return _to_past(await call)
 
     async def recipients(self, fields: FieldsLike | str) -> list[dict[str, Any]]:
         """See `Client.recipients`."""
-        return [json.loads(call) for call in await self._connection.recipients(_to_target(fields))]
+        return [json.loads(call) for call in await self._connection.recipients(to_target(fields))]
 
     async def revoke(self, fields: FieldsLike | str, reason: str) -> Recorded:
         """See `Client.revoke`."""
-        return cast(Recorded, await self._connection.revoke(_to_target(fields), reason))
+        return cast(Recorded, await self._connection.revoke(to_target(fields), reason))
 
     async def reinstate(self, fields: FieldsLike | str, reason: str) -> Recorded:
         """See `Client.reinstate`."""
-        return cast(Recorded, await self._connection.reinstate(_to_target(fields), reason))
+        return cast(Recorded, await self._connection.reinstate(to_target(fields), reason))
 
     async def supersede(
         self, fields: FieldsLike | str, successor: FieldsLike | str, reason: str
     ) -> Recorded:
         """See `Client.supersede`."""
-        call = self._connection.supersede(_to_target(fields), _to_target(successor), reason)
+        call = self._connection.supersede(to_target(fields), to_target(successor), reason)
         return cast(Recorded, await call)
 
     async def retire_model(
@@ -329,7 +329,7 @@ async def _resolve(output: object) -> Any:
     return await output if inspect.isawaitable(output) else output
 
 
-def _to_target(fields: FieldsLike | str) -> Fields | str:
+def to_target(fields: FieldsLike | str) -> Fields | str:
     return fields if isinstance(fields, str) else to_fields(fields)
 
 

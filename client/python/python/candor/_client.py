@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, TypeVar, cast
 
 from candor._aliases import keyword_alias
-from candor._cache import AsyncCache, Cache
+from candor._cache import AsyncCache, Cache, to_target
 from candor._candor import AuditTrail, Draft, Recorded, SearchPage
 from candor._columns import is_column, to_column
 from candor._decision_frame import DecisionFrame
@@ -25,6 +25,7 @@ from candor._frames import FrameBuilder, to_roles
 from candor._outcomes import to_outcomes
 from candor._recent import forget_persons
 from candor._requests import (
+    FieldsLike,
     Identifier,
     Record,
     TimeBound,
@@ -59,7 +60,7 @@ class Client(Cache):
 
     def evidence(
         self,
-        subject: str,
+        subject: FieldsLike | str,
         *,
         contents: bool = False,
         wait_for_witness: float | None = None,
@@ -69,14 +70,16 @@ class Client(Cache):
 
         With `contents`, the file also proves the prompts, responses and reasons. Anyone who has it
         can read them, and the ledger records the export. `candor.verify` checks the file. For a
-        fingerprint, the contents are its outputs, or only that of the write or hit `entry`.
+        cache key or a fingerprint, they are its outputs, or only that of the write or hit `entry`.
 
         With `wait_for_witness`, waits that many seconds for witnesses to cosign the subject's
         entries, and then raises `Unavailable`.
         """
         if self._is_local:
             self._connection.read_barrier()
-        return _to_evidence(self._connection.evidence(subject, wait_for_witness, contents, entry))
+        return _to_evidence(
+            self._connection.evidence(to_target(subject), wait_for_witness, contents, entry)
+        )
 
     @keyword_alias("says", "fields")
     def add(
@@ -399,7 +402,7 @@ class AsyncClient(AsyncCache):
 
     async def evidence(
         self,
-        subject: str,
+        subject: FieldsLike | str,
         *,
         contents: bool = False,
         wait_for_witness: float | None = None,
@@ -408,7 +411,7 @@ class AsyncClient(AsyncCache):
         """See `Client.evidence`."""
         if self._is_local:
             await self._connection.read_barrier()
-        call = self._connection.evidence(subject, wait_for_witness, contents, entry)
+        call = self._connection.evidence(to_target(subject), wait_for_witness, contents, entry)
         return _to_evidence(await call)
 
     @keyword_alias("says", "fields")

@@ -15,7 +15,7 @@ from candor._values import invalid, to_identifier
 from candor._warnings import warn
 from candor.errors import CandorError
 
-Recording: TypeAlias = Literal["required", "best-effort"]
+Recording: TypeAlias = Literal["required", "best_effort"]
 """Whether a call fails or answers if the ledger cannot record it."""
 
 RawAnswer: TypeAlias = tuple[str, bytes, "str | None"]
@@ -40,11 +40,11 @@ def begin(
     person: Identifier | None,
 ) -> tuple[Fields, Any]:
     """Starts the lookup, which gives a `RawAnswer` or a `Computation`."""
-    if recording not in ("required", "best-effort"):
-        raise invalid("recording", "expected `required` or `best-effort`")
+    if recording not in ("required", "best_effort"):
+        raise invalid("recording", "expected `required` or `best_effort`")
 
     request = to_fields(fields)
-    flags = (refresh, sealed, recording == "best-effort")
+    flags = (refresh, sealed, recording == "best_effort")
     recipient = (to_identifier(decision, "decision"), to_identifier(person, "person"))
     outer = list(_computing.get())
     return request, connection.begin_computation(request, to_seconds(ttl), flags, recipient, outer)

@@ -36,6 +36,9 @@ RawRecord: TypeAlias = tuple[str, str, str, str, list[tuple[str, str, bytes]]]
 _BUILT_IN_KINDS = {"access", "agent", "decision", "inference", "model", "outcome", "review", "tool"}
 _IDENTIFIERS = ("trace_id", "span_id", "parent_span_id", "conversation", "reviewer")
 
+_UNSET = ("NotGiven", "Omit")
+"""The types by which the SDKs of OpenAI and Anthropic mark an argument that is not sent."""
+
 HARDWARE_UNDISCLOSED = "undisclosed"
 """The hardware class of a hosted model whose provider does not disclose it."""
 
@@ -76,8 +79,20 @@ def request_fields(
     `request` is the request body, as a mapping or as JSON. Every field that can change the output
     is part of the key. `model_version` is the exact version of the model.
     """
-    body = request if isinstance(request, str) else to_json(request)
+    body = request if isinstance(request, str) else to_json(_as_sent(request))
     return Fields.from_request(body, model_version, hardware_class)
+
+
+def _as_sent(value: Any) -> Any:
+    """Converts the objects of a provider's SDK as that does before it sends them."""
+    if isinstance(value, Mapping):
+        members = value.items()
+        return {key: _as_sent(item) for key, item in members if type(item).__name__ not in _UNSET}
+    if isinstance(value, (list, tuple)):
+        return [_as_sent(item) for item in value]
+    if hasattr(value, "model_dump"):
+        return value.model_dump(mode="json", exclude_unset=True)
+    return value
 
 
 def semantic_fields(canonical: FieldsLike, original: FieldsLike | str, similarity: float) -> Fields:
@@ -111,7 +126,10 @@ def to_fields(fields: FieldsLike) -> Fields:
 
 def to_seconds(ttl: float | timedelta) -> float:
     """Converts a time to live to seconds."""
-    return ttl.total_seconds() if isinstance(ttl, timedelta) else float(ttl)
+    try:
+        return ttl.total_seconds() if isinstance(ttl, timedelta) else float(ttl)
+    except ValueError as error:
+        raise invalid("ttl", "expected seconds, or a `timedelta`") from error
 
 
 def to_bytes(value: str | bytes) -> bytes:

@@ -8,7 +8,7 @@ use candor_ledger::entry::{Body, Subject};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::{
-    self, Effective, Key, Record, ResultRecord, ResultStatus, Set, StateView as _,
+    self, Effective, Key, Record, ResultRecord, ResultStatus, Set, StateView as _, StoredResult,
 };
 use candor_proto::audit_v1::ResultState;
 use candor_proto::cache_v1::{Alias, AliasMatch};
@@ -49,6 +49,29 @@ impl<E: Env> Api<E> {
             }
         }
         Ok(None)
+    }
+
+    /// Returns the positions of the aliases that name a result that the state holds. An invalid alias is
+    /// left to [`Self::match_aliases`].
+    pub(super) fn known_aliases(
+        &self,
+        call: &Call,
+        aliases: &[Alias],
+    ) -> Result<Vec<u32>, ApiError> {
+        let state = self.ledger.state.read();
+        let mut known = Vec::new();
+        for (index, alias) in (0..).zip(aliases).take(ALIASES_MAX) {
+            let output = convert::sha3(&alias.output_hash, "aliases.output_hash").ok();
+            let is_named =
+                |stored: &StoredResult| output.is_none_or(|hash| hash == stored.output_hash);
+            if let Ok(fingerprint) = Fingerprint::parse(&alias.fingerprint)
+                && let Some(record) = rules::lookup(&*state, &call.principal.tenant, fingerprint)?
+                && record.results().any(is_named)
+            {
+                known.push(index);
+            }
+        }
+        Ok(known)
     }
 
     async fn match_alias(&self, call: &Call, set: &Set, alias: &Alias) -> Result<Found, ApiError> {

@@ -71,9 +71,11 @@ impl<E: Env> Api<E> {
 
         let log = self.log_state();
         let mut matches = Vec::with_capacity(request.items.len());
+        let mut known = Vec::with_capacity(request.items.len());
         let mut queued = Vec::new();
         for (number, item) in request.items.into_iter().enumerate() {
             let at = FieldPrefix::Items(number);
+            known.push(self.known_aliases(call, &item.aliases)?);
             let pending = match self.admit_set(call, item, at).await {
                 Ok(Ok(set)) => self.queue_set(call, &log, set, options.stage, at),
                 Ok(Err(alias)) => {
@@ -88,14 +90,15 @@ impl<E: Env> Api<E> {
 
         let (results, checkpoint) = self.respond_to_sets(call, queued, &options).await?;
         let mut results = results.into_iter().map(set_result_or_error);
-        let to_result = |alias| StoreResult {
+        let to_result = |(alias, known_aliases)| StoreResult {
+            known_aliases,
             outcome: match alias {
                 Some(alias) => Some(Outcome::Alias(alias)),
                 None => results.next().map(Outcome::Set),
             },
         };
         Ok(StoreResponse {
-            results: matches.into_iter().map(to_result).collect(),
+            results: matches.into_iter().zip(known).map(to_result).collect(),
             checkpoint,
         })
     }

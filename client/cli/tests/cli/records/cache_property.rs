@@ -36,7 +36,10 @@ struct PlainMap {
     revoked: BTreeMap<(Key, String), (Fingerprint, [u8; 32])>,
     erased: BTreeSet<(Key, String)>,
     retired: BTreeSet<u8>,
-    /// Before the upgrade, a refresh is a revocation, so the output that it replaced may be barred.
+    /// The outputs that were served when the key was rotated.
+    rotated: BTreeSet<(Key, String)>,
+    /// Earlier outputs of a request that may be barred. Before the upgrade a refresh is a revocation,
+    /// and a revocation may reach the request's result under an earlier key.
     replaced: BTreeSet<(Key, String)>,
 }
 
@@ -68,6 +71,32 @@ async fn no_barred_answer_is_served_and_no_unrelated_one_is_lost() {
             trial.compare().await;
         }
         println!("{}", trial.history.join("\n"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fingerprint_from_before_a_rotation_leads_to_the_same_request_after_it() {
+    let mut trial = Trial::start(0).await;
+    for request in 0..2 {
+        let fields = fields((request, 0));
+        let ask = async |client: &Client| {
+            let answer =
+                client.get_or_compute(&fields, HOUR, async || Ok::<_, Infallible>(vec![1]));
+            answer.await.unwrap();
+        };
+        ask(&trial.client).await;
+        let old = trial.client.fingerprint(&fields).unwrap();
+        trial.rotate();
+        ask(&trial.client).await;
+        ask(&trial.client).await;
+
+        assert_eq!(trial.client.recipients(old).await.unwrap().len(), 3);
+        run(
+            trial.cluster.root(),
+            &format!("cache revoke {old} --reason wrong --config ring.toml"),
+        );
+        trial.compare().await;
+        trial.upgrade().await;
     }
 }
 
@@ -178,8 +207,13 @@ impl Trial {
             return;
         };
         self.history.push(format!("revoke {key:?}"));
-        let revoked = self.client.revoke(fingerprint, hash, REASON, committed());
+        // A reinstatement takes along what was revoked for the same reason.
+        let reason = format!("step {}", self.history.len());
+        let revoked = self.client.revoke(fingerprint, hash, &reason, committed());
         revoked.await.unwrap();
+
+        let earlier = self.map.rotated.iter().filter(|(other, _)| *other == key);
+        self.map.replaced.extend(earlier.cloned());
         self.map.revoked.insert((key, output), (fingerprint, hash));
     }
 
@@ -254,7 +288,9 @@ impl Trial {
         self.history.push("rotate".to_owned());
         run(self.cluster.root(), "keys tenant rotate --config ring.toml");
         self.client = connect(&self.cluster);
-        self.map.served.clear();
+        self.map
+            .rotated
+            .extend(std::mem::take(&mut self.map.served));
     }
 
     async fn upgrade(&mut self) {

@@ -175,10 +175,12 @@ pub(super) async fn page(
 
     let mut served = None;
     if answer.hits <= HITS_LISTED_MAX {
-        served = Some(recipients_table(
-            &client.recipients(fingerprint).await?,
-            &hex,
-        ));
+        let deliveries = match client.recipients(fingerprint).await {
+            // It is `result-only`.
+            Err(candor_client::Error::Field(_)) => Vec::new(),
+            deliveries => deliveries?,
+        };
+        served = Some(recipients_table(&deliveries, &hex));
     }
 
     let page = AnswerPage {
@@ -207,6 +209,12 @@ fn recipients_table(deliveries: &[Delivery], fingerprint: &str) -> Table {
                 ..Cell::text(delivery.case.as_deref().unwrap_or_default())
             },
             Cell::text(delivery.kind.as_str()),
+            Cell::number(
+                delivery
+                    .version
+                    .map(|version| version.to_string())
+                    .unwrap_or_default(),
+            ),
             Cell::number(delivery.entry.to_string()),
         ]
     };
@@ -218,6 +226,7 @@ fn recipients_table(deliveries: &[Delivery], fingerprint: &str) -> Table {
         "caller",
         "decision",
         "match",
+        "version",
         "entry",
     ];
     let newest = deliveries.iter().rev().take(DISPLAYED_MAX);
@@ -228,7 +237,7 @@ fn recipients_table(deliveries: &[Delivery], fingerprint: &str) -> Table {
         count: deliveries.len(),
         csv_url: Some(format!("/cached-answers/{fingerprint}?format=excel")),
         scope: None,
-        empty: "Nobody.".to_owned(),
+        empty: "Only the call that computed it: this result is never served.".to_owned(),
         controls: None,
     }
 }
