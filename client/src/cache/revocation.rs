@@ -274,10 +274,14 @@ impl Client {
 }
 
 impl Revocations {
-    /// A token that may only change results could always do so, and must not start to fail.
+    /// A revocation must not start to fail for a token that may only change results, or on a node
+    /// that cannot search.
     fn into_requested(self) -> Result<Revoked, Error> {
         match self.failure {
-            Some(error) if error.error_code() == Some(ErrorCode::PermissionDenied) => {
+            Some(error)
+                if error.error_code() == Some(ErrorCode::PermissionDenied)
+                    || error.is_unimplemented() =>
+            {
                 tracing::warn!(problem = %error, "cannot look for related cached results");
                 Ok(self.requested)
             }
