@@ -21,6 +21,9 @@ from support import TIMEOUT_S, ClusterTest
 
 DIRECTORY = Path(os.environ["CANDOR_CONFIG"]).parent
 
+# `candor.verify` runs the program, which only a wheel brings with it.
+os.environ["PATH"] += os.pathsep + str(Path(os.environ["CANDOR"]).absolute().parent)
+
 
 class CacheTest(ClusterTest):
     def request(self, prompt="May I have the loan?"):

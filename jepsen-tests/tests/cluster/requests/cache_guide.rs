@@ -18,15 +18,13 @@ fn response(request: &str, model_calls: &AtomicU32) -> String {
 
 #[rustfmt::skip]
 #[expect(clippy::duration_suboptimal_units, reason = "verbatim from the guide")]
-async fn example(client: &Client, request: String, model_calls: &AtomicU32) -> Result<String, Error> {
+async fn example(client: &Client, request: String, model_calls: &AtomicU32) -> anyhow::Result<String> {
     let call_llm = async |request: &String| Ok::<_, Error>(response(request, model_calls));
 // The whole JSON request counts, so another `max_tokens` never gets this answer.
 let fields = FieldsWithParameters::of_request(&request, "2024-07-18", HARDWARE_UNDISCLOSED)?;
-if let Some(result) = client.get_verified(&fields).await? {
-    return Ok(result);                                   // checked against the public keys you trust
-}
-let output = call_llm(&request).await?;
-client.set_attested(&fields, &output, Duration::from_secs(3600)).await?;
+let output: String = client
+    .get_or_compute(&fields, Duration::from_secs(3600), || call_llm(&request))
+    .await?;
     Ok(output)
 }
 
