@@ -62,6 +62,12 @@ impl<E: Env> Api<E> {
         };
         let state = self.reconstruct_past(call, fingerprint, &point).await?;
 
+        // A lookup that fails must leave no entry, so the archive is asked first.
+        let write = match &state {
+            Effective::Active(held) => Some(self.read_entry(call, held.write_seq).await?),
+            _ => None,
+        };
+
         let operation = Operation::ReadAsOf(rules::ReadAsOf {
             fingerprint,
             moment: point.position,
@@ -85,7 +91,7 @@ impl<E: Env> Api<E> {
             .ok_or_else(|| not_sealed(point.last))?;
 
         let (recorded, _) = self.describe_entry(submitted, Some(&base))?;
-        let outcome = self.past_outcome(call, state, &base).await?;
+        let outcome = self.past_outcome(call, state, write, &base).await?;
         let moment = point
             .line
             .map(|line| self.proof(point.last, Some(line), Some(&base)));
@@ -289,6 +295,7 @@ impl<E: Env> Api<E> {
         &self,
         call: &Call,
         state: Effective,
+        write: Option<Bytes>,
         base: &ProofBase,
     ) -> Result<Outcome, ApiError> {
         let held = match (state.miss(), state) {
@@ -300,14 +307,13 @@ impl<E: Env> Api<E> {
             }
         };
 
-        let write = self.read_entry(call, held.write_seq).await?;
         Ok(Outcome::Active(PastResult {
             value: self.stored_value(call, &held.output_hash).await,
             media_type: held.media_type,
             write_seq: held.write_seq.0,
             version: held.version,
             output_hash: TaggedDigest::sha3(held.output_hash).to_string(),
-            write: Some(self.proof(held.write_seq, Some(write), Some(base))?),
+            write: Some(self.proof(held.write_seq, write, Some(base))?),
         }))
     }
 

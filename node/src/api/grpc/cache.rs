@@ -25,6 +25,7 @@ use super::call::Call;
 use super::convert;
 use super::convert::FieldPrefix;
 use super::proofs::ProofBase;
+use super::response_room::{ResponseRoom, postponed};
 use super::submission::{AppliedOperation, PendingOperation};
 use crate::commit::proposer::WaitsFor;
 use crate::data::store::none_if_damaged;
@@ -74,9 +75,12 @@ impl<E: Env> Api<E> {
             Acknowledgement::Committed,
         )
         .with_max_age_ms(request.max_age_ms);
-        let (results, checkpoint) = self
-            .get_items(call, &request.items, &options, FieldPrefix::Items)
+        let count = self.lookups_that_fit(call, &request.items);
+        let (items, _) = request.items.split_at(count);
+        let (mut results, checkpoint) = self
+            .get_items(call, items, &options, FieldPrefix::Items)
             .await?;
+        results.resize_with(request.items.len(), || Err(postponed()));
 
         let results = results.into_iter().map(|result| {
             result.unwrap_or_else(|error| GetResult {
@@ -311,6 +315,7 @@ impl<E: Env> Api<E> {
 
         // A miss needs no proof, but gets one if its entry was sealed before the response is built.
         let mut proved = last_to_seal.is_some();
+        let mut room = ResponseRoom::default();
         let mut results = Vec::with_capacity(decided.len());
         for submitted in decided {
             let result = async {
@@ -320,9 +325,16 @@ impl<E: Env> Api<E> {
                 proved |= is_proved(&recorded);
                 let outcome =
                     self.get_outcome(call, outcome, write_line, base.as_ref(), is_sealed_in_time);
+                let outcome = outcome.await?;
+
+                // A value may have been written since the batch was cut to size.
+                if matches!(&outcome, get_result::Outcome::Hit(hit) if !room.take(hit.value.len()))
+                {
+                    return Err(postponed());
+                }
                 Ok(GetResult {
                     recorded: Some(recorded),
-                    outcome: Some(outcome.await?),
+                    outcome: Some(outcome),
                 })
             };
             results.push(result.await);

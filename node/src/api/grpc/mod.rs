@@ -38,6 +38,7 @@ mod proofs;
 mod quotas;
 mod records;
 mod reserved;
+mod response_room;
 mod results;
 mod roles;
 mod search;

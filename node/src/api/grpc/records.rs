@@ -253,6 +253,10 @@ impl<E: Env> Api<E> {
             return Err(not_sealed(seq));
         }
 
+        // A read that fails must leave no entry, so the bytes come first.
+        self.cluster.require_leader()?;
+        let value = self.fetch_content(call, seq, &digest).await?;
+
         let operation = Operation::ReadContent(Box::new(ReadContent {
             subject: entry.subject,
             seq,
@@ -278,11 +282,7 @@ impl<E: Env> Api<E> {
         let base = self.choose_base(options.known, &[last_needed], None)?;
         let (recorded, _) = self.describe_entry(submitted, base.as_ref())?;
 
-        let value = self
-            .ledger
-            .reader
-            .fetch_value(&call.principal.tenant, &digest);
-        let value = none_if_damaged(value.await)?.ok_or_else(|| self.missing_content(seq))?;
+        let value = value.ok_or_else(|| self.missing_content(seq))?;
         Ok(ReadContentResponse {
             recorded: Some(recorded),
             record: Some(self.proof(seq, Some(line), base.as_ref())?),
@@ -290,6 +290,23 @@ impl<E: Env> Api<E> {
             // The record is sealed, so this response always has a proof.
             checkpoint: self.proof_if(true, base, &options)?,
         })
+    }
+
+    /// Returns a content's bytes, or `None` if it is erased. The rules then refuse the read.
+    async fn fetch_content(
+        &self,
+        call: &Call,
+        seq: Seq,
+        digest: &[u8; 32],
+    ) -> Result<Option<Vec<u8>>, ApiError> {
+        let tenant = &call.principal.tenant;
+        let fetched = self.ledger.reader.fetch_value(tenant, digest).await;
+        if self.ledger.state.read().is_erased(tenant, digest)? {
+            return Ok(None);
+        }
+
+        let value = none_if_damaged(fetched)?;
+        value.ok_or_else(|| self.missing_content(seq)).map(Some)
     }
 
     /// Marks the error for an erased content. It shares its code with that for an absent content,
