@@ -109,7 +109,7 @@ pub struct LedgerMachine<E: Env> {
     pending_snapshot: Option<PendingSnapshot>,
     /// The cached key set of recent checkpoints: decoding one costs more than verifying with it.
     keys: Option<Arc<KeySet>>,
-    /// Used only as a second source of public keys.
+    /// A second source of public keys, which also knows the note that this node has signed.
     keyring: Keyring,
     /// Commands applied since the last marker draft.
     since_draft: u64,
@@ -406,7 +406,14 @@ impl<E: Env> LedgerMachine<E> {
             return Ok(());
         };
 
-        let verified = match checkpoint::verify_note(&note, &keys, &cosigners) {
+        // The leader's callers wait for this, and its signer has verified the log signatures.
+        let verified = match Checkpoint::parse(&note.text) {
+            Ok(own) if self.keyring.is_own_note(text) => {
+                checkpoint::check_cosigners(&note, own, &keys, &cosigners)
+            }
+            _ => checkpoint::verify_note(&note, &keys, &cosigners),
+        };
+        let verified = match verified {
             Ok(verified) => verified,
             Err(error) => {
                 tracing::warn!(problem = %error, "ignoring a proposed checkpoint: verification failed");

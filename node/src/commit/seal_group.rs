@@ -15,9 +15,6 @@ const ALL_WAITING_INTERVAL_MS: u64 = 16;
 /// Occasional records so reach followers at once, and only a steady trickle is sealed seldom.
 const UNAWAITED_BURST: u32 = 5;
 
-/// A group of this many operations writes more than its seal does.
-const LARGE_GROUP: u64 = 256;
-
 /// The operations that the next seal will cover, tracked on the leader.
 pub(super) struct SealGroup {
     settings: SealingSection,
@@ -159,7 +156,7 @@ impl SealGroup {
 
     fn unawaited_interval(&self) -> Duration {
         let usual = Duration::from_millis(self.settings.interval_ms);
-        if self.is_urgent || self.operations >= LARGE_GROUP {
+        if self.is_urgent {
             return usual;
         }
         let allowance = self.long_interval() * (UNAWAITED_BURST - 1);

@@ -199,8 +199,9 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
         };
 
         // 3. Propose the note. It becomes the checkpoint on each node when the command is applied.
-        let note = assemble_note(&text, &signatures, &cosignatures);
-        let command = Command::Checkpoint(note.encode()).encode();
+        let note = assemble_note(&text, &signatures, &cosignatures).encode();
+        self.signer.keyring.set_own_note(&note);
+        let command = Command::Checkpoint(note).encode();
         match self.consensus.propose(command, term).await {
             Ok(_) => Ok(()),
             Err(error) => Err(SealError::NotCommitted(error.to_string())),
@@ -401,9 +402,13 @@ enum SealError {
 
 type SignRequest = (Checkpoint, oneshot::Sender<[NoteSignature; 3]>);
 
-/// A handle to the thread that makes the three log signatures, which takes about 12 ms.
+/// A handle to the thread that makes the three log signatures. That takes about 15 ms on a processor
+/// with SHA instructions, and 65 ms on others.
 #[derive(Clone, Debug)]
-pub struct Signer(mpsc::Sender<SignRequest>);
+pub struct Signer {
+    requests: mpsc::Sender<SignRequest>,
+    keyring: Keyring,
+}
 
 impl Signer {
     /// Starts the thread, which ends when the last handle is dropped.
@@ -416,6 +421,11 @@ impl Signer {
     /// Like [`Signer::start`], but signs each checkpoint with the set that it names.
     pub(crate) fn with_keyring<E: Env>(env: &E, keyring: Keyring) -> Self {
         let (sender, mut receiver) = mpsc::channel::<SignRequest>(2);
+        let signer = Self {
+            requests: sender,
+            keyring: keyring.clone(),
+        };
+
         let thread_env = env.clone();
         let _ = env.lane("sealer", move || async move {
             while let Some((checkpoint, reply)) = receiver.recv().await {
@@ -431,13 +441,13 @@ impl Signer {
                 }
             }
         });
-        Self(sender)
+        signer
     }
 
     /// Returns the three log signatures; `None` if the keys are missing or signing fails.
     async fn sign(&self, checkpoint: Checkpoint) -> Option<[NoteSignature; 3]> {
         let (reply, response) = oneshot::channel();
-        self.0.send((checkpoint, reply)).await.ok()?;
+        self.requests.send((checkpoint, reply)).await.ok()?;
         response.await.ok()
     }
 }

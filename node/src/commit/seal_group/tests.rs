@@ -115,7 +115,7 @@ fn a_trickle_that_nobody_awaits_is_sealed_at_once_at_first_and_then_every_eight_
 }
 
 #[test]
-fn a_writer_a_reader_an_erasure_or_a_large_group_ends_the_long_interval() {
+fn a_writer_a_reader_or_an_erasure_ends_the_long_interval() {
     let start = Instant::now();
     let due_after = |change: fn(&mut SealGroup)| {
         let (mut group, _) = trickle(SealingSection::default(), start, 34);
@@ -127,6 +127,4 @@ fn a_writer_a_reader_an_erasure_or_a_large_group_ends_the_long_interval() {
     assert_eq!(due_after(|group| group.add(true)), ms(40));
     assert_eq!(due_after(|group| group.set_wanted(true)), ms(40));
     assert_eq!(due_after(SealGroup::hurry), ms(250));
-    let fill = |group: &mut SealGroup| (0..LARGE_GROUP).for_each(|_| group.add(false));
-    assert_eq!(due_after(fill), ms(250));
 }
