@@ -5,7 +5,7 @@ use std::fmt;
 use candor_ledger::contents::is_export;
 use candor_ledger::entry::{
     Body, Entry, MemberChange, MissReason, Op, RecordAdd, Refusal, State, Subject, SupersedeBy,
-    Verdict,
+    Verdict, without_repeated_lookups,
 };
 use candor_ledger::escape::{Escaped, escaped};
 use candor_ledger::fingerprint::FingerprintFields;
@@ -28,7 +28,7 @@ pub struct ComplianceReport {
     pub counts: Counts,
 }
 
-/// Event counts by kind.
+/// Event counts by kind. A lookup that a client had to repeat counts once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Accepted results, including renewals.
@@ -51,10 +51,13 @@ impl ComplianceReport {
     /// Builds the report from a verified trail.
     pub fn of(trail: AuditTrail) -> Self {
         let mut counts = Counts::default();
+        for entry in without_repeated_lookups(trail.entries.iter().map(|event| &event.entry)) {
+            counts.count(&entry.body);
+        }
+
         let mut state = State::Absent;
         let mut expiry = Micros(0);
         for event in &trail.entries {
-            counts.count(&event.entry.body);
             if let Body::Write(write) = &event.entry.body {
                 expiry = event.entry.time.plus_millis(write.ttl_ms);
             }

@@ -10,9 +10,13 @@ WITH writes AS (
 ), recorded AS (
   SELECT TRY_CAST(field(line, 'read_seq') AS BIGINT UNSIGNED) AS seq FROM ledger
   WHERE kind = 'inference' AND served_from IN ('exact', 'semantic') AND source IS NULL
+), hits AS (
+  -- The attempts of one lookup have the same request ID, and the last one was delivered.
+  SELECT subject, MAX(seq) AS seq, MAX(time) AS time FROM ledger
+  WHERE op = 'cache.read_hit' AND subject IN (SELECT subject FROM results)
+  GROUP BY subject, actor, substr(line, strpos(line, '"request_id":'), 50)
 )
 SELECT seq, time, model, FALSE AS is_hit, tokens_input, tokens_output FROM writes WHERE model IS NOT NULL
 UNION ALL
 SELECT hit.seq, hit.time, results.model, TRUE, results.tokens_input, results.tokens_output
-FROM results JOIN ledger AS hit ON hit.subject = results.subject LEFT ANTI JOIN recorded ON recorded.seq = hit.seq
-WHERE hit.op = 'cache.read_hit'
+FROM results JOIN hits AS hit ON hit.subject = results.subject LEFT ANTI JOIN recorded ON recorded.seq = hit.seq

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use candor_ledger::contents::Contents;
 use candor_ledger::contents::output::OUTPUT_ROLE;
 use candor_ledger::entry::tenant::{ENCRYPTED_MEDIA_TYPE, has_own_key};
-use candor_ledger::entry::{Body, Entry, ReadHit, Supersede, SupersedeBy, Write};
+use candor_ledger::entry::{
+    Body, Entry, ReadHit, Supersede, SupersedeBy, Write, without_repeated_lookups,
+};
 use candor_ledger::evidence::Evidence;
 use candor_ledger::fingerprint::FingerprintFields;
 use candor_ledger::ids::Seq;
@@ -248,7 +250,7 @@ impl Version<'_> {
 /// Divides a fingerprint's events among the versions that they are about.
 fn versions<'e>(evidence: &Evidence, entries: &[&'e Entry]) -> Vec<Version<'e>> {
     let mut versions = BTreeMap::<u64, Version<'e>>::new();
-    for entry in entries {
+    for entry in without_repeated_lookups(entries.iter().copied()) {
         let number = match &entry.body {
             Body::Write(write) => {
                 let version = versions.entry(write.version).or_insert_with(|| Version {

@@ -26,6 +26,7 @@ mod cache;
 pub mod expiry;
 mod fields;
 mod log;
+mod lookups;
 mod nonce;
 mod op;
 mod record;
@@ -34,6 +35,9 @@ pub mod reserved;
 mod subject;
 pub mod tenant;
 mod write;
+
+#[doc(hidden)]
+pub use lookups::without_repeated_lookups;
 
 pub use cache::{
     ATTEST_CONTEXT, ATTEST_SIGNATURE_LEN, Attestation, Expire, MissReason, ModelSupersede,

@@ -31,6 +31,9 @@ use crate::web::status::Status;
 use crate::web::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
 use crate::web::unit::{display_name, format_time};
 
+/// What the attempts of one lookup have in common: the caller and the request ID.
+const LOOKUP: &str = r#"concat(actor, substr(line, strpos(line, '"request_id":'), 50))"#;
+
 /// The number of answers in a list, and of events in a history.
 const LISTED_MAX: usize = 25;
 
@@ -410,7 +413,7 @@ impl CachedOutput {
     async fn find(tables: &Tables, client: &Client, condition: &str) -> anyhow::Result<Vec<Self>> {
         let sql = format!(
             "SELECT MAX(CASE WHEN op = 'cache.write' THEN seq END) AS written,
-               COUNT(CASE WHEN op = 'cache.read_hit' THEN 1 END) AS hits,
+               COUNT(DISTINCT CASE WHEN op = 'cache.read_hit' THEN {LOOKUP} END) AS hits,
                MAX(CASE WHEN op = 'cache.read_hit' THEN time END) AS last_hit,
                MAX(CASE WHEN op = 'cache.revoke' THEN seq END) AS revoked,
                MAX(CASE WHEN op = 'cache.reinstate' THEN seq END) AS reinstated,
