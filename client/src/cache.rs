@@ -14,20 +14,20 @@ use crate::error::{Error, VerificationError};
 use crate::proof::unproven::Unproven;
 use crate::request::fields::Fields;
 use crate::request::item::SetItem;
-use crate::request::options::{ChangeOptions, GetOptions, SetOptions, acknowledgement};
+use crate::request::options::{ChangeOptions, GetOptions, SetOptions, WaitFor, acknowledgement};
 use crate::response::output::{FromOutput, Lookup};
 use crate::response::recorded::{Attested, Recorded};
+use crate::transport::call::{CallKind, TrackedId};
 use crate::transport::change::ChangeResponse;
 use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
-use crate::transport::lookup_queue::PendingGet;
+use crate::transport::pending::PendingGet;
 use crate::transport::write_cache::with_known_writes;
 use crate::verify::lookup::VerifiedLookup;
 use crate::verify::{change, lookup};
 
 mod batch;
 mod call_record;
-mod coalesce;
 pub(crate) mod compute;
 mod convert;
 pub(crate) mod export;
@@ -38,9 +38,9 @@ mod prepared;
 pub(crate) mod recipients;
 mod related;
 pub(crate) mod revocation;
+mod send;
 mod store;
 
-use coalesce::InFlightCall;
 use convert::semantic_to_wire;
 
 impl Client {
@@ -116,38 +116,18 @@ impl Client {
         let inner = &*self.inner;
         let deadline = inner.deadline(options.timeout);
         let pending = PendingGet::new(inner, fingerprint, semantic);
+        let alone = |id| self.look_up_alone(&pending, id, options, deadline);
         if !options.is_default() {
-            return self.look_up_unbatched(&pending, options, deadline).await;
+            return alone(inner.new_id()).await;
         }
-
-        // Wait in the queue if enough calls are in flight. Otherwise start one, with any others
-        // that are ready.
-        let outcome = match inner.lookup_queue.enter(&pending) {
-            Some(outcome) => outcome,
-            None => match InFlightCall(self.clone()).try_batch(&pending).await {
-                Ok(outcome) => outcome,
-                // The guard counts this call as in flight until it returns.
-                Err(_in_flight) => {
-                    return self.look_up_unbatched(&pending, options, deadline).await;
-                }
-            },
-        };
-
-        if let Ok(received) = tokio::time::timeout_at(deadline, outcome).await
-            && let Ok(result) = received
-            && let Ok(verified) = result
-        {
-            return Ok(verified);
-        }
-
-        // Retry outside the batch: another node may serve what this one withheld, and any error is
-        // then specific to this lookup.
-        self.look_up_unbatched(&pending, options, deadline).await
+        self.coalesce(&pending, WaitFor::Committed, deadline, alone)
+            .await
     }
 
-    async fn look_up_unbatched(
+    async fn look_up_alone(
         &self,
         pending: &PendingGet,
+        id: TrackedId,
         options: GetOptions,
         deadline: Instant,
     ) -> Result<Lookup, Error> {
@@ -183,7 +163,8 @@ impl Client {
             let verified = lookup::verify_lookup(&context, result, checkpoint.as_ref())?;
             finish_lookup(inner, pending.fingerprint, verified).map_err(VerificationError::Final)
         };
-        inner.read(Some(deadline), send, verify).await
+        let call = inner.call_with(id, CallKind::Read, deadline, send, verify);
+        Ok(call.await?.value)
     }
 
     /// Like [`Client::set_attested`], but takes options.

@@ -19,9 +19,9 @@ use crate::request::privacy::TenantKey;
 use crate::transport::checkpoint_store::CheckpointStore;
 use crate::transport::endpoint::Endpoints;
 use crate::transport::inner::Inner;
-use crate::transport::lookup_queue::LookupQueue;
 use crate::transport::outage::Outage;
 use crate::transport::penalty::{EndpointPenalty, Penalties};
+use crate::transport::queue::Queues;
 use crate::transport::register::RegisterCache;
 use crate::transport::request_id::RequestIdGenerator;
 use crate::transport::retry::RetryBudget;
@@ -298,7 +298,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the timeout of one attempt. Defaults to 5 s.
+    /// Sets the timeout of one attempt. Defaults to 5 s. A node that answers nothing at all is left
+    /// after a fifth of it, or after a third of the call's timeout if that is less.
     #[must_use]
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
         self.attempt_timeout = Some(timeout);
@@ -385,7 +386,9 @@ impl ClientBuilder {
             misbehaviour_dir: misbehaviour_dir.to_owned(),
             checkpoints: CheckpointStore::open(self.checkpoint_file, &trust)?,
             writes: WriteCache::default(),
-            lookup_queue: LookupQueue::default(),
+            lookups: Queues::new(),
+            sets: Queues::new(),
+            records: Queues::new(),
             trust,
             origin,
             tenant,

@@ -70,6 +70,7 @@ mod anchor;
 mod audit;
 mod cache;
 mod client;
+mod coalesce;
 mod config;
 mod dial;
 mod environment;

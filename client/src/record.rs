@@ -5,35 +5,30 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use candor_ledger::canonical::Object;
-use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::tenant::{KEY_FIELD, PERSONS_FIELD};
 use candor_ledger::entry::{Body, Content, Entry};
 use candor_ledger::fingerprint::FieldError;
-use candor_ledger::ids::RequestId;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
-use candor_proto::{header, record_v1 as wire};
 use candor_records::packing::Form;
 use candor_records::privacy::PrivacyPolicy;
 use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::proof::unproven::{Unproven, check_equal};
+use crate::proof::unproven::Unproven;
 use crate::record::conceal::normalize_subject;
-use crate::record::order::{BatchSequence, Overlap, SequencedBatch};
+use crate::record::order::{BatchSequence, SequencedBatch};
 use crate::record::stored_form::StoredForm;
-use crate::request::options::{ChangeOptions, acknowledgement};
+use crate::request::options::ChangeOptions;
 use crate::request::parsed::ParsedRecord;
 use crate::request::privacy::TenantKey;
 use crate::request::record::{KEY_ROLE, NewContent, NewRecord};
 use crate::response::recorded::Recorded;
-use crate::transport::batch::{ItemOutcome, Round, check_result_count, to_item_outcome};
-use crate::transport::call::CallKind;
-use crate::transport::endpoint::NodeChannel;
+use crate::transport::pending::PreparedRecord;
+use crate::transport::queue::ITEMS_MAX;
 use crate::transport::register::{TenantState, WriteRequirements};
-use crate::verify::own_entry::verify_own_entry;
-use crate::verify::{tagged, unexpected_operation};
+use crate::verify::unexpected_operation;
 
 pub(crate) mod barrier;
 pub(crate) mod batch_read;
@@ -61,15 +56,13 @@ pub(crate) mod retraction;
 mod roles;
 mod schema;
 pub(crate) mod search;
+mod send;
 mod settings;
 pub(crate) mod stored_form;
 mod story;
 mod transcript;
 mod turn;
 pub(crate) mod waiting;
-
-/// Maximum records per call. Larger batches are split.
-const ITEMS_MAX: usize = 256;
 
 /// Size in bytes at which a batch is split.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -82,14 +75,6 @@ const KEY_MEDIA_TYPE: &str = "application/vnd.candor.record-key";
 
 /// The forms and bytes that are stored in place of a record's contents, by role.
 type PackedContents = BTreeMap<String, (Form, Bytes)>;
-
-/// A record that is validated, encrypted and ready to send.
-struct PreparedRecord {
-    record: NewRecord,
-    text: String,
-    len: usize,
-    needs: WriteRequirements,
-}
 
 /// What a record is prepared from.
 #[derive(Clone)]
@@ -399,6 +384,12 @@ impl Client {
         options: ChangeOptions,
         not_after: Option<Micros>,
     ) -> Vec<Result<Recorded, Error>> {
+        if let [Ok(record)] = records.as_slice()
+            && not_after.is_none()
+        {
+            return vec![self.add_single(record, options).await];
+        }
+
         let valid: Vec<&PreparedRecord> = records.iter().flatten().copied().collect();
 
         let mut outcomes = Vec::new();
@@ -565,124 +556,6 @@ impl Client {
         outcomes
             .pop()
             .expect("invariant: each record has an outcome")
-    }
-
-    async fn add_chunk(
-        &self,
-        records: &[&PreparedRecord],
-        options: ChangeOptions,
-        not_after: Option<Micros>,
-        overlap: Option<&Overlap<'_>>,
-    ) -> Vec<Result<Recorded, Error>> {
-        let inner = &*self.inner;
-        let send = |channel: NodeChannel, round: Round| {
-            let to_wire =
-                |(index, id): &(usize, RequestId)| Some(records.get(*index)?.to_wire(*id));
-            let message = wire::BatchAddRequest {
-                items: round.iter().filter_map(to_wire).collect(),
-                wait_for: acknowledgement(options.wait_for),
-                known_size: channel.known_size(),
-            };
-            let mut request = channel.request(message);
-            if let Some(time) = not_after {
-                let time = time
-                    .to_string()
-                    .parse()
-                    .expect("invariant: a time is ASCII");
-                request.metadata_mut().insert(header::NOT_AFTER, time);
-            }
-            if let Some(overlap) = overlap {
-                overlap.before_attempt(&round, request.metadata_mut());
-            }
-            async move { channel.records().batch_add(request).await }
-        };
-
-        let verify = |channel: NodeChannel, round: Round, response: wire::BatchAddResponse| async move {
-            let checkpoint = inner
-                .verify_checkpoint(&channel, response.checkpoint.as_ref())
-                .await?;
-            check_result_count(&round, response.results.len())?;
-
-            let mut outcomes = Vec::new();
-            for ((index, request_id), result) in round.into_iter().zip(response.results) {
-                let Some(pending) = records.get(index) else {
-                    continue;
-                };
-                if let Some(error) = result.error {
-                    outcomes.push(ItemOutcome::NotAdmitted(error));
-                    continue;
-                }
-
-                inner.observe_time(result.recorded.as_ref());
-                let context = inner.request_context(&pending.record.subject, request_id);
-                let recorded =
-                    verify_own_entry(&context, result.recorded.as_ref(), checkpoint.as_ref())
-                        .and_then(|recorded| {
-                            pending.check(&recorded.entry)?;
-                            Ok(recorded)
-                        });
-                outcomes.push(to_item_outcome(recorded)?);
-            }
-            Ok(outcomes)
-        };
-
-        let deadline = inner.deadline(options.timeout);
-        let outcomes = inner
-            .batch(CallKind::Change, deadline, records.len(), send, verify)
-            .await;
-        let mut settled = Vec::new();
-        for outcome in outcomes {
-            settled.push(match outcome {
-                Ok(recorded) => {
-                    inner
-                        .wait_for_seal(recorded, options.wait_for, deadline)
-                        .await
-                }
-                Err(error) => Err(error),
-            });
-        }
-        settled
-    }
-}
-
-impl PreparedRecord {
-    fn to_wire(&self, id: RequestId) -> wire::RecordItem {
-        let record = &self.record;
-        let contents = record.contents.iter().map(|content| wire::Content {
-            role: content.role.clone(),
-            media_type: content.media_type.clone(),
-            value: content.value.clone(),
-        });
-        wire::RecordItem {
-            request_id: id.to_string(),
-            subject: record.subject.to_string(),
-            kind: record.kind.clone(),
-            schema: record.schema.clone(),
-            record: self.text.clone(),
-            contents: contents.collect(),
-        }
-    }
-
-    /// Checks that the entry matches the record that was sent.
-    fn check(&self, entry: &Entry) -> Result<(), Unproven> {
-        let Body::RecordAdd(actual) = &entry.body else {
-            return Err(unexpected_operation("record.add", entry));
-        };
-
-        let sent = &self.record;
-        check_equal("the kind", &sent.kind, &actual.kind)?;
-        check_equal("the schema", &sent.schema, &actual.schema)?;
-        if actual.record != sent.record {
-            check_equal("the record", &self.text, &actual.record.to_text())?;
-        }
-
-        check_equal("the contents", sent.contents.len(), actual.content.len())?;
-        for content in &sent.contents {
-            let stored = find_content(entry, &content.role)?;
-            let digest = sha3_256(&content.value);
-            check_equal("the content", tagged(&digest), tagged(&stored.digest))?;
-        }
-        Ok(())
     }
 }
 

@@ -10,20 +10,19 @@ use candor_proto::cache_v1 as wire;
 
 use super::{finish_lookup, millis, semantic_to_wire};
 use crate::client::Client;
+use crate::coalesce::Coalesced;
 use crate::error::{Error, VerificationError};
 use crate::request::fields::Fields;
-use crate::request::options::{GetOptions, acknowledgement};
+use crate::request::options::{GetOptions, WaitFor, acknowledgement};
 use crate::response::output::Lookup;
-use crate::transport::batch::{ItemOutcome, Round, check_result_count, to_item_outcome};
+use crate::transport::batch::{ItemOutcome, Plan, Round, check_result_count, to_item_outcome};
 use crate::transport::call::CallKind;
 use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
-use crate::transport::lookup_queue::PendingGet;
+use crate::transport::pending::PendingGet;
+use crate::transport::queue::{ITEMS_MAX, Queues};
 use crate::transport::write_cache::with_known_writes;
 use crate::verify::lookup;
-
-/// Maximum items per call. Larger batches are split.
-pub(super) const ITEMS_MAX: usize = 256;
 
 impl Client {
     /// Looks up several results. Returns the outcomes in the order of `fields`.
@@ -53,15 +52,17 @@ impl Client {
 
         let mut outcomes = Vec::new();
         for items in items.chunks(ITEMS_MAX) {
-            outcomes.extend(self.get_chunk(items, options).await);
+            let plan = inner.plan(CallKind::Read, inner.deadline(options.timeout), items.len());
+            outcomes.extend(self.get_chunk(items, options, plan).await);
         }
         Ok(outcomes)
     }
 
-    pub(super) async fn get_chunk(
+    async fn get_chunk(
         &self,
         items: &[PendingGet],
         options: GetOptions,
+        plan: Plan,
     ) -> Vec<Result<Lookup, Error>> {
         let inner = &*self.inner;
         let max_age = options.max_age.unwrap_or(inner.max_age);
@@ -118,10 +119,34 @@ impl Client {
             Ok(outcomes)
         };
 
-        let deadline = inner.deadline(options.timeout);
-        inner
-            .batch(CallKind::Read, deadline, items.len(), send, verify)
-            .await
+        inner.batch(plan, send, verify).await
+    }
+}
+
+impl Coalesced for PendingGet {
+    type Value = Lookup;
+
+    const KIND: CallKind = CallKind::Read;
+
+    fn queues(inner: &Inner) -> &Queues<Self, Lookup> {
+        &inner.lookups
+    }
+
+    fn bytes(&self) -> usize {
+        size_of::<Self>()
+    }
+
+    async fn send_all(
+        client: &Client,
+        items: &[Self],
+        stage: WaitFor,
+        plan: Plan,
+    ) -> Vec<Result<Lookup, Error>> {
+        let options = GetOptions {
+            wait_for: Some(stage),
+            ..GetOptions::default()
+        };
+        client.get_chunk(items, options, plan).await
     }
 }
 

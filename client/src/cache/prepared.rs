@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use candor_ledger::entry::{Params, Subject};
 use candor_ledger::fingerprint::{FieldError, Fingerprint, Pattern};
-use candor_ledger::ids::{RequestId, Seq};
+use candor_ledger::ids::Seq;
 use candor_proto::audit_v1::ResultState;
 use candor_proto::cache_v1 as wire;
 
-use super::convert::set_item;
 use crate::error::Error;
 use crate::request::item::{OutputForm, SetItem};
 use crate::request::privacy::TenantKey;
 use crate::transport::inner::Inner;
+use crate::transport::pending::PendingSet;
 use crate::transport::register::TenantState;
 use crate::verify::tagged;
 
@@ -26,7 +26,6 @@ pub(super) struct PreparedSet {
     /// Whether it was prepared for nodes that take conditions.
     pub(super) has_result_service: bool,
     pub(super) item: SetItem,
-    pub(super) subject: Subject,
     /// The fingerprints that must not be REVOKED.
     guards: Vec<Fingerprint>,
     /// The same output in the other form, first, and then in both forms under each earlier key.
@@ -87,7 +86,6 @@ impl PreparedSet {
         }
 
         let mut set = Self {
-            subject: Subject::Fingerprint(item.fields.fingerprint()),
             plain,
             form,
             has_result_service,
@@ -160,16 +158,19 @@ impl PreparedSet {
             .collect()
     }
 
-    pub(super) fn to_wire(&self, id: RequestId) -> wire::StoreItem {
+    pub(super) fn to_pending(&self) -> PendingSet {
         let to_wire = |(fingerprint, output): (Fingerprint, Option<[u8; 32]>)| wire::Alias {
             fingerprint: fingerprint.to_string(),
             output_hash: output.as_ref().map(tagged).unwrap_or_default(),
         };
 
-        wire::StoreItem {
-            item: Some(set_item(&self.item, id)),
-            replace: self.item.is_refresh,
-            aliases: self.names().map(to_wire).collect(),
+        let is_conditional = self.is_conditional();
+        let aliases = is_conditional.then(|| self.names().map(to_wire).collect());
+        PendingSet {
+            item: self.item.clone(),
+            subject: Subject::Fingerprint(self.item.fields.fingerprint()),
+            is_conditional,
+            aliases: aliases.unwrap_or_default(),
         }
     }
 

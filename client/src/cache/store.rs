@@ -6,53 +6,29 @@ use std::time::Duration;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Body;
 use candor_ledger::fingerprint::FieldError;
-use candor_ledger::ids::RequestId;
 use candor_ledger::rules::REFRESH_REASON;
 use candor_macros::compiled_once;
-use candor_proto::cache_v1::store_result::Outcome;
-use candor_proto::{ErrorCode, cache_v1 as wire};
+use candor_proto::ErrorCode;
 use futures::future::{join_all, try_join_all};
-use tokio::time::Instant;
 
-use super::batch::ITEMS_MAX;
-use super::convert::set_item;
 use super::prepared::{PreparedSet, barred};
 use super::revocation::latest_change;
+use super::send::{ALIAS_BYTES, Wait};
 use crate::client::Client;
 use crate::error::Error;
-use crate::proof::unproven::Unproven;
 use crate::request::item::SetItem;
-use crate::request::options::{ChangeOptions, WaitFor, acknowledgement};
+use crate::request::options::{ChangeOptions, WaitFor};
 use crate::response::recorded::Attested;
 use crate::response::trail::{AuditTrail, TrailEntry};
-use crate::transport::batch::{ItemOutcome, Round, check_result_count, to_item_outcome};
-use crate::transport::call::CallKind;
-use crate::transport::endpoint::NodeChannel;
+use crate::transport::pending::Stored;
+use crate::transport::queue::ITEMS_MAX;
 use crate::transport::register::WriteRequirements;
-use crate::verify::change;
 
 /// Output bytes at which a batch is split. A single value of 8 MiB still fits.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The bytes that an alias adds to a request.
-const ALIAS_BYTES: usize = 170;
-
 /// The times that an output is sent: it may have to change its form, and a refresh may lose a race.
 const ROUNDS_MAX: usize = 4;
-
-/// What the node made of one output.
-enum Stored {
-    /// With the positions of the aliases that have results.
-    Written(Box<Attested>, Vec<u32>),
-    Alias(wire::AliasMatch),
-}
-
-/// The stage that stores wait for, and until when.
-#[derive(Clone, Copy)]
-struct Wait {
-    stage: Option<WaitFor>,
-    deadline: Instant,
-}
 
 impl Client {
     /// Caches several outputs. Returns the outcomes in the order of `items`. An entry that is not
@@ -94,6 +70,7 @@ impl Client {
             let wait = Wait {
                 stage: wait_for,
                 deadline: inner.deadline(timeout),
+                is_single: false,
             };
             outcomes.extend(self.store_chunk(chunk, wait).await);
         }
@@ -116,6 +93,7 @@ impl Client {
         let wait = Wait {
             stage: item.options.wait_for,
             deadline: inner.deadline(item.options.timeout),
+            is_single: true,
         };
         let needs = WriteRequirements::for_result(&item);
         let set = PreparedSet::new(inner, &inner.register.known(), item)?;
@@ -147,7 +125,7 @@ impl Client {
     ) -> Result<Attested, Error> {
         let known = self.check_bars(set).await?;
 
-        let mut outcome = self.send_set(set, wait).await;
+        let mut outcome = self.send_plain(set, wait).await;
         if let Err(Error::Conflict { held, .. }) = &outcome
             && set.item.is_refresh
             && let Ok(held) = TaggedDigest::parse(held)
@@ -156,7 +134,7 @@ impl Client {
             let options = ChangeOptions::default();
             self.revoke_alone(fingerprint, held.bytes, REFRESH_REASON, options)
                 .await?;
-            outcome = self.send_set(set, wait).await;
+            outcome = self.send_plain(set, wait).await;
         }
 
         if outcome.as_ref().is_ok_and(|written| !written.renewed) {
@@ -202,29 +180,11 @@ impl Client {
         }
     }
 
-    async fn send_set(&self, set: &PreparedSet, wait: Wait) -> Result<Attested, Error> {
-        let inner = &*self.inner;
-        let send = |channel: NodeChannel, id: RequestId| {
-            let message = wire::SetRequest {
-                item: Some(set_item(&set.item, id)),
-                wait_for: acknowledgement(wait.stage),
-                known_size: channel.known_size(),
-            };
-            async move { channel.cache().set(channel.request(message)).await }
+    async fn send_plain(&self, set: &PreparedSet, wait: Wait) -> Result<Attested, Error> {
+        let Stored::Written(written, _) = self.send_single(&set.to_pending(), wait).await? else {
+            unreachable!("invariant: only a conditional set is answered with an alias");
         };
-
-        let verify = |channel: NodeChannel, request_id: RequestId, response: wire::SetResponse| async move {
-            let checkpoint = inner
-                .verify_checkpoint(&channel, response.checkpoint.as_ref())
-                .await?;
-            let result = response.result.ok_or(Unproven::Missing("a result"))?;
-            inner.observe_time(result.recorded.as_ref());
-            let context = inner.request_context(&set.subject, request_id);
-            change::verify_set(&context, &set.item, &result, checkpoint.as_ref())
-        };
-
-        let call = inner.call(CallKind::Change, wait.deadline, send, verify);
-        self.with_seal(call.await?.value, wait).await
+        self.with_seal(*written, wait).await
     }
 
     /// Sends outputs until each is written or has failed.
@@ -248,7 +208,7 @@ impl Client {
         }
 
         for _ in 0..ROUNDS_MAX {
-            let sent: Vec<_> = pending.iter().map(|(set, ..)| &**set).collect();
+            let sent: Vec<_> = pending.iter().map(|(set, ..)| set.to_pending()).collect();
             let results = self.send_sets(&sent, wait).await;
 
             let mut again = Vec::new();
@@ -281,63 +241,6 @@ impl Client {
         outcomes
     }
 
-    async fn send_sets(&self, sets: &[&PreparedSet], wait: Wait) -> Vec<Result<Stored, Error>> {
-        let inner = &*self.inner;
-        let is_conditional = sets.iter().any(|set| set.is_conditional());
-        let send = |channel: NodeChannel, round: Round| {
-            let to_wire = |(index, id): &(usize, RequestId)| Some(sets.get(*index)?.to_wire(*id));
-            let message = wire::StoreRequest {
-                items: round.iter().filter_map(to_wire).collect(),
-                wait_for: acknowledgement(wait.stage),
-                known_size: channel.known_size(),
-            };
-            async move {
-                if is_conditional {
-                    channel.results().store(channel.request(message)).await
-                } else {
-                    batch_set(&channel, message).await
-                }
-            }
-        };
-
-        let verify = |channel: NodeChannel, round: Round, response: wire::StoreResponse| async move {
-            let checkpoint = inner
-                .verify_checkpoint(&channel, response.checkpoint.as_ref())
-                .await?;
-            check_result_count(&round, response.results.len())?;
-
-            let mut outcomes = Vec::new();
-            for ((index, request_id), result) in round.into_iter().zip(response.results) {
-                let Some(set) = sets.get(index) else {
-                    continue;
-                };
-                let known = result.known_aliases;
-                let result = match result.outcome.ok_or(Unproven::Missing("an outcome"))? {
-                    Outcome::Set(result) => result,
-                    Outcome::Alias(found) => {
-                        outcomes.push(ItemOutcome::Done(Ok(Stored::Alias(found))));
-                        continue;
-                    }
-                };
-                if let Some(wire::set_result::Outcome::Error(error)) = result.outcome {
-                    outcomes.push(ItemOutcome::NotAdmitted(error));
-                    continue;
-                }
-
-                inner.observe_time(result.recorded.as_ref());
-                let context = inner.request_context(&set.subject, request_id);
-                let written = change::verify_set(&context, &set.item, &result, checkpoint.as_ref());
-                let stored = written.map(|written| Stored::Written(Box::new(written), known));
-                outcomes.push(to_item_outcome(stored)?);
-            }
-            Ok(outcomes)
-        };
-
-        inner
-            .batch(CallKind::Change, wait.deadline, sets.len(), send, verify)
-            .await
-    }
-
     /// Adds the entry's proof, if the caller asked for it and the seal arrives before the deadline.
     async fn with_seal(&self, attested: Attested, wait: Wait) -> Result<Attested, Error> {
         let recorded = self
@@ -365,29 +268,6 @@ fn find_bar(trail: &AuditTrail, output: Option<[u8; 32]>) -> Option<Error> {
 
     let is_bar = matches!(&event.entry.body, Body::Revoke(body) if body.reason != REFRESH_REASON);
     is_bar.then(|| barred(event.entry.seq, "output_revoked"))
-}
-
-/// Sends items without conditions by the call that nodes of every version have.
-async fn batch_set(
-    channel: &NodeChannel,
-    request: wire::StoreRequest,
-) -> Result<tonic::Response<wire::StoreResponse>, tonic::Status> {
-    let items = request.items.into_iter().filter_map(|item| item.item);
-    let request = channel.request(wire::BatchSetRequest {
-        items: items.collect(),
-        wait_for: request.wait_for,
-        known_size: request.known_size,
-    });
-
-    let to_result = |result| wire::StoreResult {
-        outcome: Some(Outcome::Set(result)),
-        known_aliases: Vec::new(),
-    };
-    let response = channel.cache().batch_set(request).await?;
-    Ok(response.map(|response| wire::StoreResponse {
-        results: response.results.into_iter().map(to_result).collect(),
-        checkpoint: response.checkpoint,
-    }))
 }
 
 /// Returns how many of the first outputs fit into one call, which is at least one.

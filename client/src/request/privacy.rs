@@ -46,7 +46,8 @@ const FILE_OVERHEAD_BYTES: usize = 72;
 /// decrypts with the earlier ones.
 pub struct TenantKey {
     tenant: String,
-    digest: Zeroizing<[u8; 32]>,
+    /// Derived on first use, because the key of one record or output never needs it.
+    digest: OnceLock<Zeroizing<[u8; 32]>>,
     id: [u8; 4],
     /// The result of [`Self::check`], which every record needs.
     check: OnceLock<TaggedDigest>,
@@ -128,7 +129,7 @@ impl TenantKey {
             let (id, digest) = secret.split_first_chunk()?;
             Some(Self {
                 tenant: tenant.to_owned(),
-                digest: Zeroizing::new(digest.try_into().ok()?),
+                digest: OnceLock::from(Zeroizing::new(<[u8; 32]>::try_from(digest).ok()?)),
                 id: *id,
                 check: OnceLock::new(),
                 secrets: None,
@@ -152,7 +153,10 @@ impl TenantKey {
     pub fn to_secret_text(&self) -> Zeroizing<String> {
         let (header, secret) = match &self.secrets {
             Some(secrets) => (HEADER, secrets.root.to_vec()),
-            None => (AUDITOR_HEADER, [&self.id, self.digest.as_slice()].concat()),
+            None => (
+                AUDITOR_HEADER,
+                [&self.id, self.digest_key().as_slice()].concat(),
+            ),
         };
 
         // Allocate once: growing the string would leave copies of the secret in memory.
@@ -186,7 +190,7 @@ impl TenantKey {
 
         TaggedDigest {
             algorithm: DigestAlgorithm::HmacSha3_256,
-            bytes: mac(&self.digest, &[field, "\n", &digest.to_string()]),
+            bytes: mac(self.digest_key(), &[field, "\n", &digest.to_string()]),
         }
     }
 
@@ -282,7 +286,7 @@ impl TenantKey {
     pub(super) fn for_auditor(&self) -> Self {
         Self {
             tenant: self.tenant.clone(),
-            digest: self.digest.clone(),
+            digest: OnceLock::from(self.digest_key().clone()),
             id: self.id,
             check: self.check.clone(),
             secrets: None,
@@ -317,12 +321,20 @@ impl TenantKey {
         let value = ValueKey::new(&root, tenant);
         Ok(Self {
             tenant: tenant.to_owned(),
-            digest: cipher::digest_key(&root, tenant),
+            digest: OnceLock::new(),
             id: cipher::key_id(&root, tenant),
             check: OnceLock::new(),
             secrets: Some(Secrets { root, value }),
             earlier: Vec::new(),
             has_output_keys: false,
+        })
+    }
+
+    fn digest_key(&self) -> &Zeroizing<[u8; 32]> {
+        self.digest.get_or_init(|| {
+            let secrets = self.secrets.as_ref();
+            let secrets = secrets.expect("invariant: an auditor's key starts with its digest key");
+            cipher::digest_key(&secrets.root, &self.tenant)
         })
     }
 

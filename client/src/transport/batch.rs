@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::error::{Error, VerificationError};
 use crate::proof::unproven::Unproven;
-use crate::transport::call::{CallKind, RETRY_TIME_MIN};
+use crate::transport::call::{CallKind, CallResult, RETRY_TIME_MIN, TrackedId};
 use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
 use crate::transport::retry::Backoff;
@@ -26,15 +26,62 @@ pub(crate) enum ItemOutcome<T> {
 /// The items sent in one round: each item's position in the batch and its request id.
 pub(crate) type Round = Vec<(usize, RequestId)>;
 
+/// How the items of a batch are sent.
+pub(crate) struct Plan {
+    kind: CallKind,
+    deadline: Instant,
+    ids: Vec<TrackedId>,
+    /// Whether an item that was not admitted is sent again.
+    resends: bool,
+}
+
+impl Plan {
+    /// For one item, which may have been part of a shared call.
+    pub(crate) fn alone(kind: CallKind, deadline: Instant, id: TrackedId) -> Self {
+        Self {
+            kind,
+            deadline,
+            ids: vec![id],
+            resends: true,
+        }
+    }
+
+    /// For the items of several callers, each of which resends its own.
+    pub(crate) fn shared(
+        kind: CallKind,
+        deadline: Instant,
+        ids: impl Iterator<Item = RequestId>,
+    ) -> Self {
+        let unsent = |id| TrackedId {
+            id,
+            may_have_applied: false,
+        };
+        Self {
+            kind,
+            deadline,
+            ids: ids.map(unsent).collect(),
+            resends: false,
+        }
+    }
+}
+
 impl Inner {
+    /// Returns the plan for one caller's items.
+    pub(crate) fn plan(&self, kind: CallKind, deadline: Instant, count: usize) -> Plan {
+        Plan {
+            kind,
+            deadline,
+            ids: (0..count).map(|_| self.new_id()).collect(),
+            resends: true,
+        }
+    }
+
     /// Sends rounds of calls until every item has an outcome. An item that was not admitted is
     /// resent with the same id, or with a new id if the ledger rejected an id that was sent only
     /// once.
     pub(crate) async fn batch<R, T, SF, VF>(
         &self,
-        kind: CallKind,
-        deadline: Instant,
-        count: usize,
+        plan: Plan,
         send: impl Fn(NodeChannel, Round) -> SF + Send + Sync,
         verify: impl Fn(NodeChannel, Round, R) -> VF + Send + Sync,
     ) -> Vec<Result<T, Error>>
@@ -43,90 +90,37 @@ impl Inner {
         SF: Future<Output = Result<tonic::Response<R>, tonic::Status>> + Send,
         VF: Future<Output = Result<Vec<ItemOutcome<T>>, VerificationError>> + Send,
     {
-        let mut outcomes = BTreeMap::new();
-        let mut pending: Round = (0..count)
-            .map(|index| (index, self.ids.generate(&self.env)))
-            .collect();
-
-        // The items that an attempt may have applied, with the id of that attempt.
-        let mut unconfirmed = BTreeMap::new();
+        let mut progress = Progress::new(&plan);
         let mut backoff = Backoff::default();
-        let mut is_first = true;
-        let mut last_message = String::new();
-        while !pending.is_empty() {
-            let send = &send;
-            let verify = &verify;
-            let items = &pending;
+        while !progress.pending.is_empty() {
+            let items = &progress.pending;
             let call = self.call(
-                kind,
-                deadline,
+                plan.kind,
+                plan.deadline,
                 |channel, _| send(channel, items.clone()),
                 |channel, _, response| verify(channel, items.clone(), response),
             );
-            let result = match call.await {
-                Ok(result) => result,
-                Err(mut error) => {
-                    add_earlier_cause(&mut error, &last_message);
-                    for (index, id) in pending.drain(..) {
-                        outcomes.insert(index, Err(for_item(&error, id)));
-                    }
-                    break;
-                }
-            };
 
-            let mut retries = Round::new();
-            for ((index, id), outcome) in pending.into_iter().zip(result.value) {
-                match outcome {
-                    ItemOutcome::Done(outcome) => {
-                        unconfirmed.remove(&index);
-                        outcomes.insert(index, outcome);
-                    }
-                    ItemOutcome::NotAdmitted(error) => {
-                        let effect = ErrorCode::parse(&error.code).map(ErrorCode::effect);
-                        let may_be_applied = result.tried_before || effect == Some(Effect::Unknown);
-                        let is_unconfirmed = may_be_applied && kind == CallKind::Change;
-                        if is_unconfirmed {
-                            unconfirmed.insert(index, id);
-                        }
-
-                        last_message.clone_from(&error.message);
-                        match self.next_id(
-                            &result.endpoint,
-                            &error,
-                            id,
-                            is_unconfirmed || !is_first,
-                        ) {
-                            Ok(id) => retries.push((index, id)),
-                            Err(error) => {
-                                outcomes.insert(index, Err(error));
-                            }
-                        }
-                    }
-                }
+            let pending_before = items.len();
+            match call.await {
+                Ok(result) => progress.record(self, plan.kind, result),
+                Err(error) => progress.fail(error),
             }
 
-            pending = retries;
-            is_first = false;
-
-            let wait = backoff.next(&self.env, Duration::ZERO);
-            if Instant::now() + wait + RETRY_TIME_MIN >= deadline {
+            // A node that has settled some items is ready for the rest.
+            let wait = if progress.pending.len() < pending_before {
+                Duration::ZERO
+            } else {
+                backoff.next(&self.env, Duration::ZERO)
+            };
+            if !plan.resends || Instant::now() + wait + RETRY_TIME_MIN >= plan.deadline {
                 break;
             }
-            if !pending.is_empty() {
+            if !wait.is_zero() {
                 tokio::time::sleep(wait).await;
             }
         }
-
-        for (index, _) in pending {
-            let last = last_message.clone();
-            outcomes.insert(index, Err(Error::Unavailable { last }));
-        }
-        for (index, request_id) in unconfirmed {
-            if let Some(Err(error)) = outcomes.get_mut(&index) {
-                mark_unknown(error, request_id);
-            }
-        }
-        outcomes.into_values().collect()
+        progress.into_outcomes()
     }
 
     /// Returns the id with which to resend an item that was not admitted.
@@ -169,6 +163,80 @@ impl Inner {
                 },
             }),
         }
+    }
+}
+
+/// The items of a batch between two rounds.
+struct Progress<T> {
+    pending: Round,
+    outcomes: BTreeMap<usize, Result<T, Error>>,
+    /// The items that an attempt may have applied, with the id of that attempt.
+    unconfirmed: BTreeMap<usize, RequestId>,
+    is_first_round: bool,
+    last_message: String,
+}
+
+impl<T> Progress<T> {
+    fn new(plan: &Plan) -> Self {
+        let items = || plan.ids.iter().enumerate();
+        let with_id = |(index, tracked): (usize, &TrackedId)| (index, tracked.id);
+        let unconfirmed = items().filter(|(_, tracked)| tracked.may_have_applied);
+        Self {
+            pending: items().map(with_id).collect(),
+            outcomes: BTreeMap::new(),
+            unconfirmed: unconfirmed.map(with_id).collect(),
+            is_first_round: true,
+            last_message: String::new(),
+        }
+    }
+
+    fn record(&mut self, inner: &Inner, kind: CallKind, result: CallResult<Vec<ItemOutcome<T>>>) {
+        let round = std::mem::take(&mut self.pending);
+        for ((index, id), outcome) in round.into_iter().zip(result.value) {
+            let error = match outcome {
+                ItemOutcome::Done(outcome) => {
+                    self.unconfirmed.remove(&index);
+                    self.outcomes.insert(index, outcome);
+                    continue;
+                }
+                ItemOutcome::NotAdmitted(error) => error,
+            };
+
+            let effect = ErrorCode::parse(&error.code).map(ErrorCode::effect);
+            let may_be_applied = result.tried_before || effect == Some(Effect::Unknown);
+            if may_be_applied && kind == CallKind::Change {
+                self.unconfirmed.insert(index, id);
+            }
+
+            self.last_message.clone_from(&error.message);
+            let tried_before = self.unconfirmed.contains_key(&index) || !self.is_first_round;
+            match inner.next_id(&result.endpoint, &error, id, tried_before) {
+                Ok(id) => self.pending.push((index, id)),
+                Err(error) => drop(self.outcomes.insert(index, Err(error))),
+            }
+        }
+        self.is_first_round = false;
+    }
+
+    fn fail(&mut self, mut error: Error) {
+        add_earlier_cause(&mut error, &self.last_message);
+        for (index, id) in self.pending.drain(..) {
+            self.outcomes.insert(index, Err(for_item(&error, id)));
+        }
+    }
+
+    fn into_outcomes(mut self) -> Vec<Result<T, Error>> {
+        for (index, _) in self.pending {
+            let last = self.last_message.clone();
+            self.outcomes
+                .insert(index, Err(Error::Unavailable { last }));
+        }
+        for (index, request_id) in self.unconfirmed {
+            if let Some(Err(error)) = self.outcomes.get_mut(&index) {
+                mark_unknown(error, request_id);
+            }
+        }
+        self.outcomes.into_values().collect()
     }
 }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
 use candor_ledger::time::Micros;
+use candor_macros::compiled_once;
 use candor_proto::{Effect, ErrorCode, error_domain, error_metadata, header};
 use tokio::time::Instant;
 use tonic::{Code, Response, Status};
@@ -31,6 +32,16 @@ const ID_REPLACEMENTS_MAX: u32 = 3;
 /// Minimum remaining time for a retry. A node reserves 20 ms of a deadline for the response, and an
 /// attempt that is cut off in flight turns a known outcome into an unknown one.
 pub(crate) const RETRY_TIME_MIN: Duration = Duration::from_millis(50);
+
+/// The least time after which a node counts as silent. A new connection to a distant one takes that.
+const SILENCE_MIN: Duration = Duration::from_millis(200);
+
+/// A request ID, with what its earlier attempts may have done.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TrackedId {
+    pub(crate) id: RequestId,
+    pub(crate) may_have_applied: bool,
+}
 
 /// Whether a successful call changes state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,12 +63,35 @@ pub(crate) struct CallResult<A> {
 }
 
 impl Inner {
+    pub(crate) fn new_id(&self) -> TrackedId {
+        TrackedId {
+            id: self.ids.generate(&self.env),
+            may_have_applied: false,
+        }
+    }
+
+    /// Like [`Self::call_with`], with a new request ID.
+    pub(crate) fn call<R, A, SF, VF>(
+        &self,
+        kind: CallKind,
+        deadline: Instant,
+        send: impl Fn(NodeChannel, RequestId) -> SF + Send,
+        verify: impl Fn(NodeChannel, RequestId, R) -> VF + Send,
+    ) -> impl Future<Output = Result<CallResult<A>, Error>>
+    where
+        SF: Future<Output = Result<Response<R>, Status>> + Send,
+        VF: Future<Output = Result<A, VerificationError>> + Send,
+    {
+        self.call_with(self.new_id(), kind, deadline, send, verify)
+    }
+
     /// Retries until `verify` accepts a response.
     ///
     /// `send` makes one attempt. `verify` checks a response and may send further requests to the
     /// same endpoint.
-    pub(crate) async fn call<R, A, SF, VF>(
+    pub(crate) async fn call_with<R, A, SF, VF>(
         &self,
+        id: TrackedId,
         kind: CallKind,
         deadline: Instant,
         send: impl Fn(NodeChannel, RequestId) -> SF + Send,
@@ -67,15 +101,19 @@ impl Inner {
         SF: Future<Output = Result<Response<R>, Status>> + Send,
         VF: Future<Output = Result<A, VerificationError>> + Send,
     {
-        let mut attempts = Attempts::new(self, kind, deadline);
+        let mut attempts = Attempts::new(self, id, kind, deadline);
         loop {
             self.ensure_trusted()?;
             let channel = attempts.channel()?;
             let id = attempts.id;
 
-            let outcome = tokio::time::timeout(channel.timeout, send(channel.clone(), id)).await;
+            let outcome = tokio::select! {
+                biased;
+                response = send(channel.clone(), id) => Ok(response),
+                failure = attempts.lose_patience(&channel) => Err(failure),
+            };
             let failure = match outcome {
-                Err(_) => AttemptError::lost(format!("`{}` timed out", channel.uri)),
+                Err(failure) => failure,
                 Ok(Err(status)) => AttemptError::from_status(&status, &channel),
                 Ok(Ok(response)) => {
                     let leader = leader_address(&response);
@@ -258,6 +296,9 @@ struct Attempts<'a> {
     in_round: usize,
     /// Endpoints whose responses failed verification. This call does not use them again.
     excluded: BTreeSet<usize>,
+    /// The time after which a node that answers nothing is left, and how many have been.
+    silence_max: Duration,
+    silent_nodes: usize,
     backoff: Backoff,
     failures: Failures,
 }
@@ -272,17 +313,21 @@ struct Failures {
 }
 
 impl<'a> Attempts<'a> {
-    fn new(inner: &'a Inner, kind: CallKind, deadline: Instant) -> Self {
+    fn new(inner: &'a Inner, id: TrackedId, kind: CallKind, deadline: Instant) -> Self {
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        let silence_max = (timeout / 3).min(inner.attempt_timeout / 5);
         Self {
             inner,
             kind,
             deadline,
-            id: inner.ids.generate(&inner.env),
+            id: id.id,
             id_replacements: 0,
-            may_have_applied: false,
+            may_have_applied: id.may_have_applied,
             next: inner.endpoints.preferred(),
             in_round: 0,
             excluded: BTreeSet::new(),
+            silence_max: silence_max.max(SILENCE_MIN),
+            silent_nodes: 0,
             backoff: Backoff::default(),
             failures: Failures::default(),
         }
@@ -306,6 +351,20 @@ impl<'a> Attempts<'a> {
             .channel(self.next, remaining.min(self.inner.attempt_timeout));
         channel.known = self.inner.checkpoints.newest();
         Ok(channel)
+    }
+
+    /// Returns once an attempt has timed out, or its node has fallen silent.
+    #[compiled_once]
+    async fn lose_patience(&mut self, channel: &NodeChannel) -> AttemptError {
+        // A cluster that works has fewer silent nodes than others. If more seem so, the network is
+        // slow, and leaving one would only start the request over.
+        let may_leave = self.silent_nodes < self.inner.endpoints.len() / 2;
+        tokio::select! {
+            biased;
+            () = tokio::time::sleep(channel.timeout) => {}
+            () = channel.silence(self.silence_max), if may_leave => self.silent_nodes += 1,
+        }
+        AttemptError::lost(format!("`{}` timed out", channel.uri))
     }
 
     /// Decides what to do after a failed attempt, and backs off if necessary.
@@ -366,8 +425,8 @@ impl<'a> Attempts<'a> {
                 wait,
                 ..
             } => {
-                if code.is_none() {
-                    self.inner.endpoints.mark_unreachable(channel.index);
+                if code.is_none() || code == Some(ErrorCode::OutcomeUnknown) {
+                    self.inner.endpoints.leave(channel.index);
                 }
                 self.may_have_applied |= effect == Effect::Unknown;
 

@@ -32,8 +32,7 @@ use crate::error::Error;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::transport::reachability::Reachability;
 
-/// Maximum response size. A batch of 256 results at 8 MiB each would be 2 GiB, so a node truncates
-/// a batch by size before this limit. An 8 MiB value with its proof fits eight times.
+/// Maximum response size. A node postpones the items of a batch that would exceed its own, lower limit.
 const RESPONSE_LEN_MAX: usize = 64 * 1024 * 1024;
 
 /// Maximum HTTP/2 frame size of a response. Each frame costs the node a system call, and at the

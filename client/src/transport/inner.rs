@@ -18,11 +18,14 @@ use crate::error::Error;
 use crate::proof::misbehaviour::Misbehaviour;
 use crate::request::key_ring::KeyRing;
 use crate::request::privacy::TenantKey;
+use crate::response::output::Lookup;
+use crate::response::recorded;
 use crate::transport::checkpoint_store::CheckpointStore;
 use crate::transport::endpoint::Endpoints;
-use crate::transport::lookup_queue::LookupQueue;
 use crate::transport::outage::Outage;
 use crate::transport::penalty::Penalties;
+use crate::transport::pending::{PendingGet, PendingSet, PreparedRecord, Stored};
+use crate::transport::queue::Queues;
 use crate::transport::register::RegisterCache;
 use crate::transport::request_id::RequestIdGenerator;
 use crate::transport::retry::RetryBudget;
@@ -37,7 +40,9 @@ pub(crate) struct Inner {
     pub(crate) ids: RequestIdGenerator,
     pub(crate) checkpoints: CheckpointStore,
     pub(crate) writes: WriteCache,
-    pub(crate) lookup_queue: LookupQueue,
+    pub(crate) lookups: Queues<PendingGet, Lookup>,
+    pub(crate) sets: Queues<PendingSet, Stored>,
+    pub(crate) records: Queues<PreparedRecord, recorded::Recorded>,
     pub(crate) trust: TrustStore,
     pub(crate) origin: String,
     pub(crate) tenant: String,

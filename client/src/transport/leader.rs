@@ -41,8 +41,21 @@ impl Endpoints {
         }
     }
 
-    /// Marks the node at this index as unreachable.
-    pub(crate) fn mark_unreachable(&self, index: usize) {
+    /// Makes the next calls start with another node, after this one has left a call without an
+    /// answer. If it still leads, that other node will say so.
+    pub(crate) fn leave(&self, index: usize) {
+        match self.reachability(index) {
+            // It may only have been slow, so one probe is worth it.
+            Reachability::Reachable => self.set_reachability(index, Reachability::Untried),
+            Reachability::Untried | Reachability::RetryAt(_) => self.mark_unreachable(index),
+        }
+
+        if self.preferred() == index {
+            self.prefer((index + 1) % self.len());
+        }
+    }
+
+    fn mark_unreachable(&self, index: usize) {
         self.set_reachability(
             index,
             Reachability::RetryAt(Instant::now() + PROBE_INTERVAL),

@@ -92,6 +92,54 @@ async fn a_lost_response_is_retried_with_the_same_id() {
 }
 
 #[tokio::test]
+async fn concurrent_sets_share_one_call_and_an_unconfirmed_one_goes_on_with_its_id() {
+    let (cluster, client) = with_paris().await;
+    let size_before = lock(&cluster).size();
+    let attempts_before = request_ids(&lock(&cluster), "set").len();
+    let mut is_first = true;
+    lock(&cluster).gate = Some(Box::new(move |cluster, method, _| {
+        let is_lost = method == "set decided" && std::mem::take(&mut is_first);
+        is_lost.then(|| cluster.refused(ErrorCode::OutcomeUnknown))
+    }));
+
+    let requests: Vec<_> = (0..20).map(|number| fields(&number.to_string())).collect();
+    let set = |request| client.set_attested(request, "no", HOUR);
+    let outcomes = futures::future::try_join_all(requests.iter().map(set)).await;
+    for (number, outcome) in outcomes.unwrap().iter().enumerate() {
+        assert_eq!(outcome.recorded.replayed, number == 0);
+        assert!(outcome.recorded.sealed.is_some());
+    }
+
+    // The mock seals once for each call that adds an entry.
+    let cluster = lock(&cluster);
+    assert_eq!(cluster.size(), size_before + 21);
+    let attempts = request_ids(&cluster, "set").split_off(attempts_before);
+    assert_eq!(attempts.len(), 21);
+    assert_eq!(attempts.first(), attempts.last());
+}
+
+#[tokio::test]
+async fn a_silent_node_is_left_and_later_calls_start_elsewhere() {
+    let cluster = MockCluster::new(&keys()).shared();
+    // The kernel accepts connections for it, as for a frozen process.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let silent_uri = format!("http://{}", silent.local_addr().unwrap());
+    let endpoints = [silent_uri, mock::serve(&cluster).await];
+    let client = mock::builder(&[&cluster], &endpoints)
+        .attempt_timeout(Duration::from_secs(5))
+        .timeout(Duration::from_secs(4))
+        .retries_max(1)
+        .build()
+        .unwrap();
+
+    // The first call uses up the retries.
+    for prompt in ["first?", "second?"] {
+        let request = fields(prompt);
+        client.set_attested(&request, "yes", HOUR).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn an_id_with_a_lost_attempt_is_never_replaced() {
     // A node also sends these codes when the entry is committed but its proof cannot be read.
     let codes = [

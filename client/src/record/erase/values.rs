@@ -194,7 +194,8 @@ impl Client {
         };
 
         let deadline = inner.deadline(options.timeout);
-        let outcomes = inner.batch(CallKind::Change, deadline, values.len(), send, verify);
+        let plan = inner.plan(CallKind::Change, deadline, values.len());
+        let outcomes = inner.batch(plan, send, verify);
         let mut settled = Vec::with_capacity(values.len());
         for outcome in outcomes.await {
             settled.push(match outcome {

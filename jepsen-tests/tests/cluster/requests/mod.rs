@@ -7,6 +7,8 @@
 )]
 
 mod cache_guide;
+mod concurrent;
+mod deliveries;
 mod idempotency;
 mod invalidated;
 mod patterns;
