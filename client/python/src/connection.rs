@@ -8,7 +8,7 @@ use candor_client::find::{Access, Wanted};
 use candor_client::{
     AnchorOptions, CandidateReview, ChangeOptions, Client, ClientBuilder, ComputeOptions, Config,
     Environment, ErasureTarget, Error, Flights, GetOptions, LedgerDirectory, LocalLedger, Lookup,
-    Moment, NewRecord, Recording, RetractionTarget, Search, SetItem, TlsFiles, WaitFor,
+    Moment, NewRecord, Recording, RetractionTarget, Search, SetItem, SetOptions, TlsFiles, WaitFor,
 };
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Model, Op, Subject};
@@ -178,10 +178,21 @@ impl Connection {
         fields: Fields,
         output: Vec<u8>,
         ttl: f64,
+        sealed: bool,
     ) -> PyResult<Bound<'py, PyAny>> {
+        let options = SetOptions {
+            wait_for: (!sealed).then_some(WaitFor::Committed),
+            ..SetOptions::default()
+        };
         self.run(py, async move |client: Client| {
-            let attested = client.set_attested(&fields, output, to_ttl(ttl)?).await?;
+            let attested = client.set(&fields, output, to_ttl(ttl)?, options).await?;
             Ok(Recorded::from(attested.recorded))
+        })
+    }
+
+    fn receipt<'py>(&self, py: Python<'py>, seq: u64) -> PyResult<Bound<'py, PyAny>> {
+        self.run(py, async move |client: Client| {
+            Ok(Recorded::from(client.receipt(Seq(seq)).await?))
         })
     }
 

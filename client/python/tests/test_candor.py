@@ -152,6 +152,16 @@ class Records(unittest.TestCase):
         self.assertIn("`confidence`: expected a number from 0 to 1", str(second))
         self.assertIsInstance(third, candor.Recorded)
 
+    def test_a_committed_record_or_result_is_proved_later(self) -> None:
+        fields = candor.result_only_fields(self.name, 1)
+        for committed in [
+            self.client.add(self.decision, {"model": "m"}, sealed=False),
+            self.client.set_attested(fields, "0.5", 60, sealed=False),
+        ]:
+            self.assertIsNone(committed.receipt())
+            proved = self.client.receipt(committed.seq)
+            self.assertEqual((proved.subject, proved.sealed), (committed.subject, True))
+
     def test_the_logger_records_what_it_returns(self) -> None:
         logger = candor.AIAuditLogger("fraud-detector", "2.1.0", risk_tier="high")
         logged = logger.log_decision(

@@ -148,14 +148,23 @@ class Cache(BaseClient):
         return self._connection.get_verified(to_fields(fields))
 
     def set_attested(
-        self, fields: FieldsLike, output: str | bytes, ttl: float | timedelta
+        self,
+        fields: FieldsLike,
+        output: str | bytes,
+        ttl: float | timedelta,
+        *,
+        sealed: bool = True,
     ) -> Recorded:
         """Caches `output` for `ttl` seconds, and waits until its entry is sealed.
+
+        With `sealed=False`, it waits only for the commit. `receipt` fetches the proof later.
 
         Raises:
             Conflict: A different output is already cached for `fields`.
         """
-        call = self._connection.set_attested(to_fields(fields), to_bytes(output), to_seconds(ttl))
+        call = self._connection.set_attested(
+            to_fields(fields), to_bytes(output), to_seconds(ttl), sealed
+        )
         return cast(Recorded, call)
 
     def get_as_of(
@@ -272,10 +281,17 @@ class AsyncCache(BaseClient):
         return await self._connection.get_verified(to_fields(fields))
 
     async def set_attested(
-        self, fields: FieldsLike, output: str | bytes, ttl: float | timedelta
+        self,
+        fields: FieldsLike,
+        output: str | bytes,
+        ttl: float | timedelta,
+        *,
+        sealed: bool = True,
     ) -> Recorded:
         """See `Client.set_attested`."""
-        call = self._connection.set_attested(to_fields(fields), to_bytes(output), to_seconds(ttl))
+        call = self._connection.set_attested(
+            to_fields(fields), to_bytes(output), to_seconds(ttl), sealed
+        )
         return cast(Recorded, await call)
 
     async def get_as_of(

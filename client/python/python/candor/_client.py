@@ -90,11 +90,12 @@ class Client(Cache):
         kind: str = "decision",
         schema: str | None = None,
         contents: Mapping[str, str | bytes] | None = None,
+        sealed: bool = True,
         deduplicate: bool = False,
     ) -> Recorded:
         """Adds one record and waits until it is sealed. See `Record` and `add_all`."""
         record = Record(subject, fields, kind, schema, contents or {})
-        return _single_result(self.add_all([record], deduplicate=deduplicate))
+        return _single_result(self.add_all([record], sealed=sealed, deduplicate=deduplicate))
 
     def add_all(
         self, records: Sequence[Record], *, sealed: bool = True, deduplicate: bool = False
@@ -103,7 +104,7 @@ class Client(Cache):
 
         The errors are returned rather than raised, so check each item. With `sealed=False`, the
         call returns once the records are on the disks of a majority of the nodes, without waiting
-        for a signed checkpoint.
+        for a signed checkpoint. `receipt` fetches the proof later.
 
         After an `OutcomeUnknown`, pass the same record to this client again: it is sent only if the
         earlier attempt is not in the ledger. If a different client or process may retry, pass
@@ -148,6 +149,10 @@ class Client(Cache):
         while page is not None:
             yield from page.entries
             page = cast("SearchPage | None", self._connection.find(filters, page, lost_keys))
+
+    def receipt(self, seq: int) -> Recorded:
+        """Returns the entry at `seq` with its verified proof, and waits until it is sealed."""
+        return cast(Recorded, self._connection.receipt(seq))
 
     def read(self, seq: int, role: str) -> Any:
         """Returns the content named `role` of the record at `seq`, as `str` or `bytes`.
@@ -423,11 +428,12 @@ class AsyncClient(AsyncCache):
         kind: str = "decision",
         schema: str | None = None,
         contents: Mapping[str, str | bytes] | None = None,
+        sealed: bool = True,
         deduplicate: bool = False,
     ) -> Recorded:
         """See `Client.add`."""
         record = Record(subject, fields, kind, schema, contents or {})
-        return _single_result(await self.add_all([record], deduplicate=deduplicate))
+        return _single_result(await self.add_all([record], sealed=sealed, deduplicate=deduplicate))
 
     async def add_all(
         self, records: Sequence[Record], *, sealed: bool = True, deduplicate: bool = False
@@ -467,6 +473,10 @@ class AsyncClient(AsyncCache):
             for entry in page.entries:
                 yield entry
             page = cast("SearchPage | None", await self._connection.find(filters, page, lost_keys))
+
+    async def receipt(self, seq: int) -> Recorded:
+        """See `Client.receipt`."""
+        return cast(Recorded, await self._connection.receipt(seq))
 
     async def read(self, seq: int, role: str) -> Any:
         """See `Client.read`."""
