@@ -1,8 +1,7 @@
 //! L18, L19: every call completes in time, and the cluster recovers after the last fault.
 //!
 //! A call may take its timeout plus one second. A change must be acknowledged within the plan's
-//! bound after the last fault ends or, without faults, after the history begins. Availability
-//! during faults is not checked.
+//! bound after the last fault ends or, without faults, after the history begins.
 
 use super::describe;
 use super::faults::ActiveFaults;

@@ -15,14 +15,16 @@
 //! | `ttl` | L9: results expire neither late nor early, and the ledger's time is accurate | history |
 //! | `session` | L13: a client's view is monotonic | history |
 //! | `liveness` | L18, L19: every call completes in time; the cluster recovers after the last fault | history |
+//! | `availability` | L22: a frozen node does not stop a client with a short timeout | calls after the run |
 //! | `coverage` | the run did what was planned | history |
 //! | `alarms` | every error and unverifiable response is explained by a fault | history, clients |
 //!
 //! A verdict is `true`, `false` or `unknown`, and a run is valid only if all are `true`. A checker
 //! with nothing to check returns `unknown`, so an empty run cannot pass. `README.md` defines the
-//! properties L1 to L21.
+//! properties L1 to L22.
 
 mod alarms;
+pub mod availability;
 mod cache_validity;
 mod chain;
 mod checkpoints;

@@ -3,10 +3,12 @@
 //!
 //! ```text
 //! initialize -> start clients and observer -> overlapping faults, scheduled by the seed
-//!   -> heal all -> quiet period -> stop clients -> settle -> store the run -> checkers
+//!   -> heal all -> quiet period -> stop clients -> settle -> store the run
+//!   -> freeze single nodes -> checkers
 //! ```
 
 mod changes;
+mod frozen;
 mod nemesis;
 mod observer;
 mod schedule;
@@ -82,13 +84,15 @@ pub struct Plan {
     pub folder: PathBuf,
 }
 
-/// The time limits that the `liveness` checker enforces.
+/// The time limits that the checkers `liveness` and `availability` enforce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
     /// The limit for one call. Its client gives up after [`TIMEOUT`].
     pub call: Duration,
     /// The limit from the end of the last fault until a change is acknowledged.
     pub recovery: Duration,
+    /// The timeout of the client that meets a frozen node.
+    pub short_timeout: Duration,
 }
 
 impl Bounds {
@@ -96,11 +100,13 @@ impl Bounds {
     pub const PROMISED: Self = Self {
         call: TIMEOUT,
         recovery: Duration::from_secs(15),
+        short_timeout: Duration::from_secs(1),
     };
     /// Limits that only a hang exceeds, however busy the machine is.
     pub const RELAXED: Self = Self {
         call: WAIT_TIMEOUT,
         recovery: WAIT_TIMEOUT,
+        short_timeout: Duration::from_secs(4),
     };
 }
 
@@ -183,7 +189,8 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Report> {
     let logs = cluster.nodes().map(|node| cluster.log_text(node));
     let installed = logs.map(|log| log.matches(INSTALLED).count()).sum();
     let run = Run::read(&plan.folder)?;
-    let check_results = check::check_all(&run);
+    let mut check_results = check::check_all(&run);
+    check_results.push(frozen::check(&cluster, plan.bounds).await?);
     Ok(Report {
         run,
         check_results,
