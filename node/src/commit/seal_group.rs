@@ -179,7 +179,12 @@ impl SealGroup {
         if self.awaited == 0 || self.awaited >= self.callers {
             return self.sealed_at;
         }
-        self.sealed_at + Duration::from_millis(self.settings.awaited_ms()) / 2
+
+        // On a machine that signs slowly, callers also return slowly, and missing a seal costs more.
+        let last_seal = self.sealed_at.saturating_duration_since(self.closed_at);
+        let last_seal = last_seal.min(Duration::from_millis(self.settings.interval_ms));
+        let interval = Duration::from_millis(self.settings.awaited_ms());
+        self.sealed_at + interval.max(last_seal) / 2
     }
 
     /// Returns this node's `max_silence`, capped by the ledger's parameter, which readers enforce.

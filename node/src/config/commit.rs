@@ -11,9 +11,9 @@ pub struct SealingSection {
     /// use a tenth of a core.
     pub interval_ms: u64,
     /// Minimum time between two seals while a call is waiting for one. After a seal, the next
-    /// group stays open for half of this time, for callers' follow-up requests. Defaults to 40, or
-    /// to `interval_ms` if that is neither 250 nor 100. Unless it is above 40, the minimum is 16 ms
-    /// while all callers are waiting.
+    /// group stays open for at least half of this time, for callers' follow-up requests. Defaults
+    /// to 40, or to `interval_ms` if that is neither 250 nor 100. Unless it is above 40, the
+    /// minimum is 16 ms while all callers are waiting.
     #[serde(rename = "interval_when_waiting_ms", alias = "awaited_ms")]
     pub awaited_ms: Option<u64>,
     /// A group is closed as soon as it has this many operations. With 1, every operation gets its

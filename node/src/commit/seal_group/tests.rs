@@ -38,6 +38,13 @@ fn returning_callers_share_a_seal_and_wait_only_briefly_for_the_others() {
     assert_eq!(due(&group), ms(50));
     group.add(true);
     assert_eq!(due(&group), ms(30));
+
+    // A slow seal extends the wait, and a stalled one only up to a limit.
+    for (took, wait) in [(120, 60), (5_000, 125)] {
+        let mut group = sealed(now, 1);
+        group.sealed(now + ms(took));
+        assert_eq!(due(&group), ms(took + wait));
+    }
 }
 
 #[test]
