@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from workloads.chat import Chat
+from workloads.hits import Hits
 from workloads.processes import Figures, run
 from workloads.quarter import Quarter
 
@@ -71,33 +72,38 @@ class Bench:
         options = self.options
         return Quarter(self.programs, self.folder, options.base_port, options.records).figures()
 
-    def compare(self, *command: object, clients: int) -> Figures:
-        """Runs a comparison of `candor-jepsen`, and returns the rate of each system."""
+    def hit(self) -> Figures:
+        hits = Hits(self.programs, self.folder, self.options.base_port)
+        return hits.figures(self.options.chat_seconds, self.options.litellm)
+
+    def compare(self, clients: int, only: str = "") -> dict[str, dict[str, float]]:
+        """Compares with etcd, and returns the row of each system."""
         file = self.folder / "rows.json"
-        sizes = [f"--rounds={self.options.rounds}", f"--seconds={self.options.seconds}"]
-        sizes.append(f"--clients={clients}")
-        table = run(self.programs / "candor-jepsen", *command, *sizes, "--json", file)
-        print(table, file=sys.stderr)
-        return {row["system"]: row["per_second"] for row in json.loads(file.read_text())["rows"]}
+        flags = [f"--rounds={self.options.rounds}", f"--seconds={self.options.seconds}"]
+        flags += [f"--clients={clients}", f"--only={only}", "--value-bytes=300", f"--json={file}"]
+        print(run(self.programs / "candor-jepsen", "compare-etcd", *flags), file=sys.stderr)
+        return {row["system"]: row for row in json.loads(file.read_text())["rows"]}
 
     def etcd(self) -> Figures:
         clients = self.options.clients
-        flags = ["--value-bytes=300"]
-        rates = self.compare("compare-etcd", *flags, clients=clients)
-        puts = rates["etcd put, all to the leader"]
-        records = rates["Candor records, committed"]
-        lookups = rates["Candor get"]
-        return {
-            f"etcd's puts to its leader a second, {clients} clients": puts,
-            f"records a second, {clients} clients": records,
-            "records for each put": records / puts,
-            f"verified lookups a second, {clients} clients": lookups,
-            "verified lookups for each put": lookups / puts,
+        rows = self.compare(clients)
+        figures = {
+            f"{name}: operations a second, {clients} in flight": row["per_second"]
+            for name, row in rows.items()
         }
+        for name in ["committed write", "committed record"]:
+            figures[f"{name}s for each put (aim: above 1)"] = rows[name]["ratio"]
+
+        lone = self.compare(1, "ed write")
+        for name in ["etcd put", "committed write", "sealed write"]:
+            figures[f"a lone {name}, p50, in ms"] = lone[name]["p50_ms"]
+        ratio = lone["committed write"]["p50_ratio"]
+        return figures | {"a lone committed write's latency, for a put's (aim: 1.5)": ratio}
 
 
 PARTS: dict[str, Callable[[Bench], Figures]] = {
     "chat": Bench.chat,
+    "hit": Bench.hit,
     "search": Bench.search,
     "quarter": Bench.quarter,
     "etcd": Bench.etcd,
@@ -109,7 +115,8 @@ def describe(programs: Path) -> str:
     version = run(programs / "candor", "--version").strip()
     git = ["git", "-C", str(programs), "describe", "--always", "--dirty"]
     commit = subprocess.run(git, capture_output=True, text=True, check=False).stdout.strip()
-    return f"{version} from `{programs.name}`, checkout {commit or 'unknown'}"
+    console = "" if (programs / "candor-console").is_file() else ", without the console"
+    return f"{version} from `{programs.name}`, checkout {commit or 'unknown'}{console}"
 
 
 def describe_machine() -> str:
@@ -142,10 +149,10 @@ def parse_arguments() -> argparse.Namespace:
     add("programs", type=Path, help="the directory with the programs, such as target/release")
     add("--baseline", type=Path, metavar="DIR", help="the programs to compare with")
     add("--records", type=int, default=1_000_000, help="the size of the ledgers")
-    add("--clients", type=int, default=256, help="the clients beside etcd")
+    add("--clients", type=int, default=256, help="the operations in flight beside etcd")
     add("--rounds", type=int, default=5, help="the rounds of each comparison")
     add("--seconds", type=int, default=3, help="the duration of each system's turn in a round")
-    add("--chat-seconds", type=int, default=40, help="how long new conversations arrive")
+    add("--chat-seconds", type=int, default=40, help="how long new chat calls or hits arrive")
     add("--calls", type=int, default=10_000, help="the chat calls that are searched")
     add("--litellm", type=Path, metavar="PROGRAM", help="also measure LiteLLM's proxy")
     add("--only", choices=PARTS, action="append", help="measure only this part; repeatable")
@@ -155,14 +162,17 @@ def parse_arguments() -> argparse.Namespace:
     sizes = [options.clients, options.rounds, options.seconds, options.chat_seconds, options.calls]
     if options.records < 1_000 or min(sizes) < 1:
         parser.error("--records must be at least 1000, and the other sizes at least 1")
-    programs = ["candor", "candor-console"]
-    if "etcd" in (options.only or PARTS):
+    parts = set(options.only or PARTS)
+    programs = ["candor"]
+    if parts & {"search", "quarter"}:
+        programs.append("candor-console")
+    if "etcd" in parts:
         programs.append("candor-jepsen")
     for directory in filter(None, [options.programs, options.baseline]):
         for program in programs:
             if not (directory / program).is_file():
                 parser.error(f"`{directory}` has no `{program}`")
-    for program in ["etcd", "nginx"]:
+    for program in ["etcd", "nginx", *(["redis-server"] if options.litellm else [])]:
         if not shutil.which(program):
             parser.error(f"`{program}` is not on the path")
     return options

@@ -14,8 +14,9 @@ from .chat_call import Load
 from .processes import Figures, disk_bytes, measure, processor_seconds, run, server
 
 CALLS_PER_SECOND = 25
-# LiteLLM would need more than two cores for the full rate.
-LITELLM_CALLS_PER_SECOND = 2
+# LiteLLM would need more than two cores for the full rate. A call costs more at a low rate, so the
+# others are measured at this one too.
+LOW_CALLS_PER_SECOND = 2
 EVENT_SECONDS = 0.015
 JOURNALED_CALLS = 200
 # For a minute after its start, the console has new entries sealed at once for its first visitor.
@@ -55,6 +56,10 @@ class Chat:
         addresses = [f"--listen=127.0.0.1:{self.port}", f"--upstream={self.upstream}/v1"]
         return server(self.port, self.log, self.candor, "serve", self.ledger, *addresses, *flags)
 
+    def warm_up(self) -> None:
+        if self.candor.with_name("candor-console").is_file():
+            time.sleep(WARM_UP_SECONDS)
+
     def fill(self, calls: int) -> None:
         Load(self.port, self.model_port, 0).run(calls, math.inf)
 
@@ -76,32 +81,36 @@ class Chat:
         each = (processor_seconds(pid) - started) / len(times)
         slow = statistics.quantiles(times, n=100, method="inclusive")[-1]
         return {
-            f"{name}: processor time for a chat call, in ms": each * 1_000,
-            f"{name}: time to the first token, p99, in ms": slow * 1_000,
+            f"{name}, {per_second} a second: processor time for a chat call, in ms": each * 1_000,
+            f"{name}, {per_second} a second: time to the first token, p99, in ms": slow * 1_000,
         }
 
     def proxies(self, seconds: int, litellm: Path | None) -> Figures:
         """The model answers at once, so the time to the first token is all that a proxy adds."""
+        rates = [CALLS_PER_SECOND, *([LOW_CALLS_PER_SECOND] if litellm else [])]
+        figures: Figures = {}
         with self.serve() as pid:
-            time.sleep(WARM_UP_SECONDS)
-            figures = self.paced("Candor", pid, seconds, CALLS_PER_SECOND)
+            self.warm_up()
+            for rate in rates:
+                figures |= self.paced("Candor", pid, seconds, rate)
 
         config = self.folder / "nginx.conf"
         config.write_text(NGINX.format(port=self.port, model=self.model_port))
         nginx = ["nginx", "-p", self.folder, "-c", config, "-e", "stderr"]
         with server(self.port, self.log, *nginx) as pid:
-            figures |= self.paced("nginx", pid, seconds, CALLS_PER_SECOND)
+            for rate in rates:
+                figures |= self.paced("nginx", pid, seconds, rate)
 
         if litellm:
-            with self.litellm(litellm) as pid:
-                figures |= self.paced("LiteLLM", pid, seconds, LITELLM_CALLS_PER_SECOND)
+            with self.litellm(litellm, {}) as pid:
+                figures |= self.paced("LiteLLM", pid, seconds, LOW_CALLS_PER_SECOND)
         return figures
 
-    def litellm(self, program: Path) -> AbstractContextManager[int]:
+    def litellm(self, program: Path, settings: dict[str, object]) -> AbstractContextManager[int]:
         model = {"model": "openai/helper", "api_base": self.upstream + "/v1", "api_key": "none"}
         config = self.folder / "litellm.yaml"
         models = [{"model_name": "helper", "litellm_params": model}]
-        config.write_text(json.dumps({"model_list": models}))
+        config.write_text(json.dumps({"model_list": models, "litellm_settings": settings}))
         variables = [
             "LITELLM_LOCAL_MODEL_COST_MAP=True",
             "LITELLM_LOG=ERROR",

@@ -31,9 +31,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 /// The arguments that size a comparison.
 #[derive(Args)]
 pub(crate) struct Sizing {
-    /// Numbers of concurrent clients.
+    /// Numbers of operations in flight. Batches need fewer clients for that, and at least one.
     #[arg(long, value_delimiter = ',', default_value = "1,16,64,256")]
-    pub(crate) clients: Vec<usize>,
+    clients: Vec<usize>,
     /// Number of rounds. The medians are printed.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
@@ -45,11 +45,14 @@ pub(crate) struct Sizing {
     json: Option<std::path::PathBuf>,
 }
 
-/// A call in progress. It resolves to the number of operations completed.
-pub(crate) type CallFuture<'a> = Pin<Box<dyn Future<Output = anyhow::Result<u32>> + Send + 'a>>;
+/// A call in progress.
+pub(crate) type CallFuture<'a> = Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send + 'a>>;
 
 /// The call that each client repeats.
 pub(crate) trait Call: Send + Sync {
+    /// Returns the number of operations in one call.
+    fn size(&self) -> usize;
+
     fn call(&self, worker: usize, round: usize) -> CallFuture<'_>;
 }
 
@@ -77,6 +80,22 @@ pub(crate) struct System {
 }
 
 impl System {
+    pub(crate) fn new(name: &'static str, call: Arc<dyn Call>, pids: Vec<u32>) -> Self {
+        Self {
+            name,
+            is_baseline: false,
+            call,
+            pids,
+        }
+    }
+
+    pub(crate) fn into_baseline(self) -> Self {
+        Self {
+            is_baseline: true,
+            ..self
+        }
+    }
+
     /// Returns the CPU time that its servers have used, in milliseconds.
     pub(crate) fn cpu_ms(&self) -> anyhow::Result<f64> {
         let mut ticks = 0;
@@ -115,7 +134,7 @@ impl Sizing {
         }
 
         let rows = rows(systems, &self.clients, &measurements);
-        print(&rows, systems);
+        print(&rows);
         match &self.json {
             Some(path) => write(path, &rows),
             None => Ok(()),
@@ -159,7 +178,13 @@ async fn wait_until_idle(systems: &[System]) -> anyhow::Result<()> {
     }
 }
 
-async fn measurement(system: &System, clients: usize, seconds: u64) -> anyhow::Result<Measurement> {
+async fn measurement(
+    system: &System,
+    in_flight: usize,
+    seconds: u64,
+) -> anyhow::Result<Measurement> {
+    let size = system.call.size();
+    let clients = in_flight.div_ceil(size);
     let cpu_before = system.cpu_ms()?;
     let started_at = Instant::now();
 
@@ -173,22 +198,20 @@ async fn measurement(system: &System, clients: usize, seconds: u64) -> anyhow::R
             let mut samples = Vec::new();
             while !stop.is_set() {
                 let sent_at = Instant::now();
-                let done = call.call(worker, samples.len()).await?;
-                samples.push((sent_at.elapsed(), done));
+                call.call(worker, samples.len()).await?;
+                samples.push(sent_at.elapsed());
             }
             Ok(samples)
         });
     }
 
     tokio::time::sleep(Duration::from_secs(seconds)).await;
-    let samples: Vec<_> = workers.finish().await?.into_iter().flatten().collect();
+    let mut sorted: Vec<_> = workers.finish().await?.into_iter().flatten().collect();
     let elapsed = started_at.elapsed().as_secs_f64();
 
-    let done: u32 = samples.iter().map(|(_, done)| done).sum();
-    let mut sorted: Vec<Duration> = samples.iter().map(|(latency, _)| *latency).collect();
     sorted.sort_unstable();
     let percentile_ms = |percent| percentile(&sorted, percent).as_secs_f64() * 1e3;
-    let done = f64::from(done);
+    let done = f64::from(u32::try_from(sorted.len() * size)?);
     Ok(Measurement {
         rate: done / elapsed,
         p50_ms: percentile_ms(50),
@@ -236,15 +259,8 @@ fn rows(systems: &[System], clients: &[usize], measurements: &Measurements) -> V
     rows
 }
 
-fn print(rows: &[Value], systems: &[System]) {
-    let baseline_name = match systems.iter().filter(|system| system.is_baseline).count() {
-        0 | 1 => systems.first().map_or("", |system| system.name),
-        _ => "the first of each pair",
-    };
-    println!(
-        "| clients | system | ops/s | ratio to {baseline_name} | p50 ms | p99 ms | CPU ms per \
-             1,000 |"
-    );
+fn print(rows: &[Value]) {
+    println!("| in flight | system | ops/s | ratio | p50 ms | p99 ms | CPU ms per 1,000 |");
     println!("| --- | --- | --- | --- | --- | --- | --- |");
 
     for row in rows {

@@ -4,6 +4,8 @@ use std::io::ErrorKind;
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -17,10 +19,12 @@ use crate::benchmarks::rounds::{Call, CallFuture};
 
 const MEMBERS: usize = 3;
 const PUT: &str = "/etcdserverpb.KV/Put";
+const TXN: &str = "/etcdserverpb.KV/Txn";
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The number of keys that puts are spread over.
-const KEYS: usize = 64;
+
+/// The number of the next key. Each put has a new one, as each of Candor's writes has.
+static NEXT_KEY: AtomicU64 = AtomicU64::new(0);
 
 /// An etcd cluster, killed on drop.
 pub(super) struct Etcd {
@@ -47,6 +51,19 @@ struct PutRequest {
     key: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
     value: Vec<u8>,
+}
+
+/// An `etcdserverpb.TxnRequest` without conditions.
+#[derive(Clone, PartialEq, prost::Message)]
+struct TxnRequest {
+    #[prost(message, repeated, tag = "2")]
+    success: Vec<RequestOp>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct RequestOp {
+    #[prost(message, tag = "2")]
+    request_put: Option<PutRequest>,
 }
 
 /// The fields of `etcdserverpb.StatusResponse` that the benchmark uses.
@@ -139,20 +156,14 @@ impl Etcd {
         self.members.iter().map(|member| member.0.id()).collect()
     }
 
-    /// Returns puts that spread clients over all members, as etcd's own client does. A single
-    /// client uses the leader.
-    pub(super) fn puts(&self, value: &[u8]) -> Puts {
-        Puts {
-            channels: self.channels.clone(),
+    /// Returns calls of so many puts. They all go to the leader, which is faster than spreading them.
+    pub(super) fn puts(&self, value: &[u8], size: usize) -> Arc<dyn Call> {
+        let leader = self.channels.first().expect("invariant: there are members");
+        Arc::new(Puts {
+            channel: leader.clone(),
             value: value.to_vec(),
-        }
-    }
-
-    /// Returns puts that all go to the leader, as Candor's requests do.
-    pub(super) fn puts_to_leader(&self, value: &[u8]) -> Puts {
-        let mut puts = self.puts(value);
-        puts.channels.truncate(1);
-        puts
+            size,
+        })
     }
 
     /// Waits for a leader and returns its index.
@@ -178,24 +189,32 @@ impl Etcd {
     }
 }
 
-/// Puts one value under a small set of keys.
-pub(super) struct Puts {
-    channels: Vec<Channel>,
+/// Puts one value under new keys. Several puts form a transaction.
+struct Puts {
+    channel: Channel,
     value: Vec<u8>,
+    size: usize,
 }
 
 impl Call for Puts {
-    fn call(&self, worker: usize, round: usize) -> CallFuture<'_> {
-        Box::pin(async move {
-            let channel = self.channels.get(worker % self.channels.len().max(1));
-            let request = PutRequest {
-                key: format!("key-{}", (worker + round) % KEYS).into_bytes(),
-                value: self.value.clone(),
-            };
-            // The response's fields are not needed.
-            let () = unary_call(channel.context("a channel")?, PUT, request).await?;
-            Ok(1)
-        })
+    fn size(&self) -> usize {
+        self.size
+    }
+
+    fn call(&self, _worker: usize, _round: usize) -> CallFuture<'_> {
+        let put = || PutRequest {
+            key: format!("key-{}", NEXT_KEY.fetch_add(1, Ordering::Relaxed)).into_bytes(),
+            value: self.value.clone(),
+        };
+        if self.size == 1 {
+            return Box::pin(unary_call(&self.channel, PUT, put()));
+        }
+
+        let operation = |_| RequestOp {
+            request_put: Some(put()),
+        };
+        let success = (0..self.size).map(operation).collect();
+        Box::pin(unary_call(&self.channel, TXN, TxnRequest { success }))
     }
 }
 

@@ -1,7 +1,6 @@
 //! `candor-jepsen compare-etcd`: compares Candor with etcd, three processes each on this machine.
 
 mod cluster;
-mod raw_client;
 mod records;
 mod systems;
 mod watched;
@@ -23,7 +22,7 @@ pub struct Arguments {
     /// The etcd program. If it is not found, only Candor is measured.
     #[arg(long, default_value = "etcd")]
     etcd: PathBuf,
-    /// Measure only etcd and the rows whose name contains this text, such as `records`.
+    /// Measure only etcd and the rows whose name contains this text, such as `record`.
     #[arg(long, value_name = "TEXT", default_value = "")]
     only: String,
     /// Add this many records to the ledger first. The nodes then postpone the verification of their
@@ -56,7 +55,6 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     }
 
     let plain = plain.bootstrap().await?;
-    let clients_max = arguments.measure.clients.iter().copied().max().unwrap_or(1);
     let value = vec![b'x'; arguments.value_bytes];
 
     if arguments.watched {
@@ -67,7 +65,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         let mut watched = watched::Watched::start(setup, programs, interval).await?;
         watched.confirm_work().await?;
 
-        let mut pairs = systems::pairs(&plain, &watched, clients_max, &value).await?;
+        let mut pairs = systems::pairs(&plain, &watched, &value).await?;
         pairs.retain(|[alone, _]| alone.name.contains(&arguments.only));
         arguments.measure.run(pairs.as_flattened()).await?;
 
@@ -86,8 +84,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         .await?;
     let etcd = cluster::Etcd::start(&arguments.etcd).await?;
 
-    let mut systems = systems::all(&plain, &secured, etcd.as_ref(), clients_max, &value).await?;
-    systems.extend(records.systems(&plain)?);
+    let mut systems = systems::all(&plain, &secured, etcd.as_ref(), &records, &value).await?;
     systems.retain(|system| system.is_baseline || system.name.contains(&arguments.only));
     arguments.measure.run(&systems).await
 }

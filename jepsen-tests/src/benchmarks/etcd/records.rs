@@ -9,26 +9,25 @@ use candor_ledger::entry::Subject;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use super::systems::pids;
-use crate::benchmarks::rounds::{Call, CallFuture, System};
+use crate::benchmarks::rounds::{Call, CallFuture};
 use crate::harness::Cluster;
 
 /// A tenant of their own, because its registered key would also apply to the other rows.
 const TENANT: &str = "globex";
 const ACTOR: &str = "service-g";
-/// The records in one call. With 256 clients, they just fit in the leader's queue.
-const BATCH: u64 = 64;
-/// The calls in flight while the ledger is filled.
+/// The calls in flight while the ledger is filled, and the records in each.
 const FILL_CLIENTS: usize = 32;
+const FILL_BATCH: usize = 64;
 const PERSONS: u64 = 1_000_000;
 
-/// Adds batches of new decisions through the SDK.
+/// Adds new decisions through the SDK, and waits for their commit.
 #[derive(Clone)]
 pub(super) struct Records {
     client: Client,
     /// The number of the next decision.
     next: Arc<AtomicU64>,
-    wait_for: WaitFor,
+    /// The records in one call.
+    size: usize,
 }
 
 impl Records {
@@ -37,7 +36,7 @@ impl Records {
         Ok(Self {
             client: cluster.client_builder(ACTOR, 1)?.tenant_key(key).build()?,
             next: Arc::default(),
-            wait_for: WaitFor::Committed,
+            size: FILL_BATCH,
         })
     }
 
@@ -67,44 +66,33 @@ impl Records {
         Ok(())
     }
 
-    /// Returns a row that waits for the commit, as import and the gateway do, and one that waits
-    /// for the checkpoint and verifies each receipt.
-    pub(super) fn systems(&self, cluster: &Cluster) -> anyhow::Result<[System; 2]> {
-        let pids = pids(cluster)?;
-        let rows = [
-            ("Candor records, committed", WaitFor::Committed),
-            ("Candor records, sealed", WaitFor::Sealed),
-        ];
-        Ok(rows.map(|(name, wait_for)| System {
-            name,
-            is_baseline: false,
-            call: Arc::new(Self {
-                wait_for,
-                ..self.clone()
-            }),
-            pids: pids.clone(),
-        }))
+    pub(super) fn calls(&self, size: usize) -> Arc<dyn Call> {
+        Arc::new(Self {
+            size,
+            ..self.clone()
+        })
     }
 
-    async fn add_batch(&self) -> anyhow::Result<u32> {
-        let first = self.next.fetch_add(BATCH, Ordering::Relaxed);
-        let records: anyhow::Result<_> = (first..first + BATCH).map(decision).collect();
+    async fn add_batch(&self) -> anyhow::Result<()> {
+        let next = |_| decision(self.next.fetch_add(1, Ordering::Relaxed));
+        let records: anyhow::Result<_> = (0..self.size).map(next).collect();
         let options = ChangeOptions {
-            wait_for: Some(self.wait_for),
+            wait_for: Some(WaitFor::Committed),
             ..ChangeOptions::default()
         };
 
-        let mut done = 0;
         for recorded in self.client.add_records(records?, options).await {
-            let is_done = recorded?.sealed.is_some() || self.wait_for == WaitFor::Committed;
-            anyhow::ensure!(is_done, "a record was not sealed in time");
-            done += 1;
+            recorded?;
         }
-        Ok(done)
+        Ok(())
     }
 }
 
 impl Call for Records {
+    fn size(&self) -> usize {
+        self.size
+    }
+
     fn call(&self, _worker: usize, _round: usize) -> CallFuture<'_> {
         Box::pin(self.add_batch())
     }
