@@ -195,6 +195,11 @@ fn apply_entry(
         tracked.model = after;
     }
 
+    // A result that is reinstated after its deadline is never in service again.
+    if matches!(result, OpResult::Reinstated { .. }) {
+        tracked.model = tracked.state_at(now_us);
+    }
+
     // An entry has no renewal flag, so the comparison takes the model's.
     let recorded = match (result, &expected) {
         (

@@ -582,6 +582,7 @@ fn read_files(folder: &std::path::Path) -> BTreeMap<String, String> {
 fn random_runs_of_a_correct_cluster_are_valid() {
     let seed = candor_jepsen::workload::seed();
     let folder = tempfile::tempdir().unwrap();
+    let mut empty_checks = 0;
     for run in 0..60 {
         let shape = Shape {
             threads: 1 + run % 6,
@@ -602,13 +603,18 @@ fn random_runs_of_a_correct_cluster_are_valid() {
 
         // No receipts were recorded, and the checkpoints belong to another run.
         for check_result in check_results {
-            let is_about_it =
-                !["checkpoints", "receipts", "signatures"].contains(&check_result.checker);
-            let good = check_result.verdict == Verdict::True;
-            assert!(
-                good || !is_about_it,
-                "run {run} of seed {seed}: {check_result:?}"
-            );
+            if ["checkpoints", "receipts", "signatures"].contains(&check_result.checker) {
+                continue;
+            }
+
+            // A run whose only key is retired early may have no hit.
+            if check_result.verdict == Verdict::Unknown && check_result.looked_at == 0 {
+                empty_checks += 1;
+                continue;
+            }
+            let is_valid = check_result.verdict == Verdict::True;
+            assert!(is_valid, "run {run} of seed {seed}: {check_result:?}");
         }
     }
+    assert!(empty_checks < 5, "seed {seed}: {empty_checks} empty checks");
 }
