@@ -153,7 +153,7 @@ class Records(unittest.TestCase):
         self.assertIsInstance(third, candor.Recorded)
 
     def test_a_committed_record_or_result_is_proved_later(self) -> None:
-        fields = candor.result_only_fields(self.name, 1)
+        fields = candor.result_only_fields(self.decision, 1)
         for committed in [
             self.client.add(self.decision, {"model": "m"}, sealed=False),
             self.client.set_attested(fields, "0.5", 60, sealed=False),
