@@ -110,7 +110,7 @@ impl Inner {
             let outcome = tokio::select! {
                 biased;
                 response = send(channel.clone(), id) => Ok(response),
-                failure = attempts.lose_patience(&channel) => Err(failure),
+                failure = attempts.wait_for_timeout(&channel) => Err(failure),
             };
             let failure = match outcome {
                 Err(failure) => failure,
@@ -355,7 +355,7 @@ impl<'a> Attempts<'a> {
 
     /// Returns once an attempt has timed out, or its node has fallen silent.
     #[compiled_once]
-    async fn lose_patience(&mut self, channel: &NodeChannel) -> AttemptError {
+    async fn wait_for_timeout(&mut self, channel: &NodeChannel) -> AttemptError {
         // A cluster that works has fewer silent nodes than others. If more seem so, the network is
         // slow, and leaving one would only start the request over.
         let may_leave = self.silent_nodes < self.inner.endpoints.len() / 2;
