@@ -8,7 +8,7 @@ use candor_proto::tls::{Tls, TlsError};
 use tokio::sync::{mpsc, watch};
 
 use crate::api::directory::LocalDirectory;
-use crate::api::grpc::{Api, NewSubjects, SealWatch, TokenFiles};
+use crate::api::grpc::{Api, Gateways, NewSubjects, SealWatch, TokenFiles};
 use crate::api::rates::RateLimiter;
 use crate::api::serve::{Listeners, observe, serve, wait_for_stop};
 use crate::api::tokens::Tokens;
@@ -660,6 +660,7 @@ impl<E: Env> RunningNode<E> {
             trail: Trail::default(),
             token_files: TokenFiles::default(),
             seal_watch: SealWatch::default(),
+            gateways: Gateways::default(),
             readiness: self.readiness.clone(),
             started: env.monotonic(),
             archive_after_s: self.config.archive.after_s,

@@ -113,6 +113,7 @@ mod tests {
                 "candor.record.v1.ErasureService",
                 "candor.record.v1.ReadService",
                 "candor.record.v1.TenantService",
+                "candor.record.v1.GatewayService",
             ]
         );
     }

@@ -153,6 +153,14 @@ const LATER_CALLS: &[(&str, &[Right])] = &[
         &[Read, Audit, Entries],
     ),
     ("/candor.record.v1.ErasureService/batch_erase", &[Write]),
+    (
+        "/candor.record.v1.GatewayService/flush_gateways",
+        &[Read, Append, Write, Audit, AuditAll, Anchor, Entries],
+    ),
+    (
+        "/candor.record.v1.GatewayService/poll_flush",
+        &[Append, Write],
+    ),
     ("/candor.record.v1.ReadService/batch_read", &[Read, Audit]),
     ("/candor.record.v1.ReadService/search", SEARCH),
 ];

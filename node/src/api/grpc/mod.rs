@@ -25,6 +25,7 @@ mod erasure;
 mod expiry;
 mod expiry_status;
 mod freshness;
+mod gateways;
 mod health;
 mod index_scan;
 mod keys;
@@ -67,6 +68,7 @@ pub use crate::error as status;
 
 pub(crate) use self::admission::NewSubjects;
 use self::call::Call;
+pub(crate) use self::gateways::Gateways;
 pub(crate) use self::health::{SealWatch, TokenFiles};
 use self::proofs::ProofBase;
 use self::submission::AppliedOperation;
@@ -122,6 +124,8 @@ pub struct Api<E: Env> {
     /// The members whose token file differs from this node's.
     pub(crate) token_files: TokenFiles,
     pub(crate) seal_watch: SealWatch,
+    /// The gateways that poll this node.
+    pub(crate) gateways: Gateways,
     /// The health of the clock and the disk, and whether the node is draining.
     pub readiness: Readiness,
     /// When the process started.
