@@ -235,7 +235,9 @@ impl Client {
     }
 
     /// Like [`Client::subject`], but takes a turn's ID as it is.
-    pub(crate) async fn literal_subject(&self, text: &str) -> Result<Subject, Error> {
+    #[doc(hidden)]
+    #[compiled_once]
+    pub async fn literal_subject(&self, text: &str) -> Result<Subject, Error> {
         let text = text.trim();
         if let Some(digits) = hex_digits(text) {
             return match Fingerprint::parse(&digits) {
@@ -274,9 +276,10 @@ impl Client {
                 let decision = Subject::Decision(text.to_owned());
                 let own = self.lifecycle(decision.clone()).await;
                 if own.as_ref().is_ok_and(|trail| !trail.entries.is_empty())
-                    || Box::pin(self.case_of_any(text))
+                    || self
+                        .cases(text)
                         .await
-                        .is_ok_and(|case| case.is_some())
+                        .is_ok_and(|set| !set.members().is_empty())
                 {
                     return Ok(decision);
                 }

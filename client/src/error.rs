@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::{FieldError, Fingerprint};
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
 use candor_ledger::time::Micros;
@@ -138,6 +139,21 @@ pub enum Error {
         /// The node that rejected the request. It is empty for a ledger's directory.
         endpoint: String,
     },
+    /// An ID leads to cases that may be different people's, so the caller has to choose one.
+    #[error(
+        "`{}` does not stand for one case, because {reason}, so nothing was done. Give one of \
+             these IDs, whose records `candor record find` lists: {}",
+        escaped(id),
+        list_cases(cases)
+    )]
+    SeveralCases {
+        /// The ID as it was given.
+        id: String,
+        /// Why the cases cannot be taken as one.
+        reason: String,
+        /// An ID for each of them.
+        cases: Vec<String>,
+    },
     /// No endpoint returned a checkpoint that is recent enough and at least as large as one already
     /// seen.
     #[error(
@@ -186,6 +202,16 @@ pub enum Fault {
     World,
 }
 
+/// Lists the first few cases for a message.
+pub fn list_cases(cases: &[String]) -> String {
+    const NAMED_MAX: usize = 10;
+    let mut named: Vec<_> = cases.iter().take(NAMED_MAX).cloned().collect();
+    if cases.len() > NAMED_MAX {
+        named.push(format!("and {} more", cases.len() - NAMED_MAX));
+    }
+    escaped(&named.join(", ")).to_string()
+}
+
 /// Returns what to do about the refusals whose codes do not say.
 fn explain_refusal(reason: &str) -> &'static str {
     match reason {
@@ -218,6 +244,7 @@ impl Error {
             Self::OutcomeUnknown { .. } => ErrorCode::OutcomeUnknown.as_str(),
             Self::Refused { .. } => "REFUSED",
             Self::Rejected { code, .. } => code,
+            Self::SeveralCases { .. } => "SEVERAL_CASES",
             Self::Stale { .. } => "STALE",
             Self::Unavailable { .. } => "UNAVAILABLE",
             Self::Unproven { .. } => "UNPROVEN",
@@ -280,7 +307,8 @@ impl Error {
             | Self::NotOpened { .. }
             | Self::NotText { .. }
             | Self::Refused { .. }
-            | Self::Rejected { .. } => Fault::Caller,
+            | Self::Rejected { .. }
+            | Self::SeveralCases { .. } => Fault::Caller,
             Self::Misbehaviour(_) => Fault::Log,
             Self::NotWitnessed { .. }
             | Self::OutcomeUnknown { .. }

@@ -121,6 +121,8 @@ pub use config::{
     read_privacy_policy,
 };
 pub use environment::{Environment, tls_from_environment};
+#[doc(hidden)]
+pub use error::list_cases;
 pub use error::{Error, Fault};
 pub use follower::{Diverged, Follower, Poller};
 pub use index::{IndexOptions, IndexQuery};
@@ -137,6 +139,7 @@ pub use range::{RangeBoundary, RangeItem, RangeReader};
 pub use record::PreparedRecords;
 #[doc(hidden)]
 pub use record::barrier::Retries;
+pub use record::cases::{CaseLink, CaseMember, CaseSet};
 pub use record::deduplicate::Deduplicator;
 pub use record::erase::ErasureTarget;
 pub use record::erase::candidate::{Candidate, CandidateReason, CandidateReview};
@@ -147,6 +150,8 @@ pub use record::erase::outcome::{
 pub use record::erase::values::ValueToErase;
 #[doc(hidden)]
 pub use record::export::ExportedContents;
+#[doc(hidden)]
+pub use record::flush::FlushProgress;
 pub use record::hold::{HoldChange, WaitingErasure};
 #[doc(hidden)]
 pub use record::import::{ExportSurvey, Repetition, UnmatchedOutcomes};
@@ -165,6 +170,8 @@ pub use record::retraction::preview::{RetractionPreview, RetractionTarget};
 pub use record::search::{NextPage, SEARCHED_KINDS, SearchPage};
 #[doc(hidden)]
 pub use record::stored_form::StoredForm;
+#[doc(hidden)]
+pub use record::turn::LinkSecret;
 pub use record::waiting::{ErasureGuard, WaitingRecord};
 pub use request::compute::{ComputeOptions, Recording};
 pub use request::fields::{
@@ -199,6 +206,8 @@ pub use transport::penalty::EndpointPenalty;
 /// The policy that decides which fields of a record are permanent.
 pub use candor_records::privacy::PrivacyPolicy;
 pub use candor_records::schema;
+
+pub use candor_records::evidence_set::EvidenceSet;
 
 /// The stable error codes of a node. See [`Error::error_code`].
 pub use candor_proto::ErrorCode;

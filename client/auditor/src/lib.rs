@@ -45,7 +45,8 @@ mod watch;
 pub use args::{Command, EXIT_STATUS, Output};
 #[doc(hidden)]
 pub use candor_report::{
-    VerifiedEvidence, coverage_json, expired_json, later_change_warning, summary::StatedQuestion,
+    EvidenceSet, VerifiedEvidence, coverage_json, expired_json, later_change_warning,
+    summary::StatedQuestion,
 };
 use read::ReadError;
 #[cfg(feature = "watch")]

@@ -7,7 +7,7 @@ use candor_ledger::index::is_index_evidence;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::{ExpectedEvidence, Outcome};
 use candor_report::summary::{Age, Asked, Summary};
-use candor_report::{TimelinePage, VerifiedEvidence};
+use candor_report::{EvidenceSet, TimelinePage, VerifiedEvidence};
 
 use crate::CommandResult;
 use crate::args::{Output, Requirement, VerifyArgs};
@@ -61,20 +61,52 @@ pub(crate) fn run_on(
     }
 
     args.index.require_unused(&args.evidence)?;
-    let file = if is_page {
-        TimelinePage::evidence(text)
+    let set = if is_page {
+        TimelinePage::evidence(text).map(EvidenceSet::from)
     } else {
-        EvidenceFile::parse(text.as_bytes()).map_err(|error| error.to_string())
+        EvidenceSet::parse(text)
     };
-    let file = file.map_err(|error| ReadError::new(&args.evidence, error))?;
-    let mut checked = CheckedEvidence::new(&file, args, policy, output)?;
+    let set = set.map_err(|error| ReadError::new(&args.evidence, error))?;
+    let options = saved_heads::options(&args.since)?;
+    let ((file, mut verified), further) =
+        VerifiedEvidence::of_set(&set, policy, &expectations(args), &options);
+    args.require_contents(verified.contents.counts, &mut verified.report);
+    let mut checked = CheckedEvidence::complete(file, verified, args, output)?;
     if is_page {
-        checked.verified.check_page(text, &file);
+        checked.verified.check_page(text, file);
     }
 
-    let summary = checked.summary("this evidence", &file.evidence, args);
-    let details = || checked.details(trust);
-    let json = || checked.to_json(trust);
+    let mut summary = checked.summary("this evidence", &file.evidence, args);
+    let mut others = Vec::new();
+    for (file, verified) in further {
+        let mut other = CheckedEvidence::complete(file, verified, args, output)?;
+        let before = summary.outcome;
+        summary.add_case(
+            &file.evidence.subject,
+            other.summary_for("this evidence", &file.evidence, &Asked::default()),
+        );
+
+        // The report at the top is the one that decides the outcome.
+        if summary.outcome != before {
+            std::mem::swap(&mut checked, &mut other);
+        }
+        others.push(other);
+    }
+
+    let details = || {
+        let all = std::iter::once(&checked).chain(&others);
+        all.map(|case| case.details(trust))
+            .collect::<Vec<_>>()
+            .join("\n")
+    };
+    let json = || {
+        let mut json = checked.to_json(trust);
+        if let (Some(json), [_, ..]) = (json.as_object_mut(), others.as_slice()) {
+            let others = others.iter().map(|case| case.to_json(trust));
+            json.insert("other_cases".to_owned(), others.collect());
+        }
+        json
+    };
     Ok(args.verdict.print(&summary, output, details, json))
 }
 
@@ -87,12 +119,22 @@ impl CheckedEvidence {
     ) -> Result<Self, ReadError> {
         let options = saved_heads::options(&args.since)?;
         let mut verified = VerifiedEvidence::new(file, policy, &expectations(args), &options);
+        args.require_contents(verified.contents.counts, &mut verified.report);
+        Self::complete(file, verified, args, output)
+    }
+
+    /// Applies the requirements that each case of a file must meet, and validates its records.
+    fn complete(
+        file: &EvidenceFile,
+        mut verified: VerifiedEvidence,
+        args: &VerifyArgs,
+        output: Output,
+    ) -> Result<Self, ReadError> {
         if args.requires(Requirement::Complete) {
             verified.report = verified.report.require_complete();
         }
 
         let report = &mut verified.report;
-        args.require_contents(verified.contents.counts, report);
         let age = Age::of_checkpoint(&report.notes, &verified.outside);
         args.verdict
             .require_age(&age, &mut report.findings, &mut report.outcome);
@@ -131,7 +173,11 @@ impl CheckedEvidence {
     pub(crate) fn summary(&self, name: &str, evidence: &Evidence, args: &VerifyArgs) -> Summary {
         let mut query = Asked::of_subject(args.subject.as_deref(), args.tenant.as_deref());
         query.flags = Some("--subject");
-        let mut summary = self.verified.summary(name, evidence, &query);
+        self.summary_for(name, evidence, &query)
+    }
+
+    fn summary_for(&self, name: &str, evidence: &Evidence, query: &Asked) -> Summary {
+        let mut summary = self.verified.summary(name, evidence, query);
         summary.warnings.extend(self.records.warnings());
         if self.confirmed.is_some() {
             summary.covers.clone_from(&self.confirmed);

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::http::request::Parts;
@@ -12,6 +12,7 @@ use candor_macros::compiled_once;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
+use crate::ancestry::Ancestry;
 use crate::api_error::{ApiError, ErrorCode};
 use crate::auth::{Authenticator, require_listed};
 use crate::cache::Cache;
@@ -76,6 +77,7 @@ pub(crate) struct Gateway {
     pub(crate) stopping: CancellationToken,
     pub(crate) cache: Arc<Cache>,
     pub(crate) traces: Arc<TraceIndex>,
+    pub(crate) ancestry: Arc<Mutex<Ancestry>>,
     pub(crate) metrics: Arc<Metrics>,
     /// One permit for each call that may be in flight.
     pub(crate) permits: Arc<Semaphore>,
@@ -128,6 +130,7 @@ impl Gateway {
             stopping,
             cache: Arc::new(Cache::new(client.clone())),
             traces: Arc::default(),
+            ancestry: Arc::default(),
             metrics: Arc::default(),
             permits: Arc::new(Semaphore::new(config.max_in_flight)),
             buffer: Arc::new(Semaphore::new(buffer.min(Semaphore::MAX_PERMITS))),

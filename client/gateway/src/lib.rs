@@ -23,6 +23,7 @@
 //! | `trace` | gives calls their trace and span IDs |
 
 mod aliases;
+mod ancestry;
 mod api_error;
 mod auth;
 mod cache;

@@ -83,6 +83,9 @@ async fn run(
     let mut background = JoinSet::new();
     let recorder = Arc::clone(&gateway.recorder);
     background.spawn(async move { recorder.run().await });
+    let recorder = Arc::clone(&gateway.recorder);
+    let client = gateway.client.clone();
+    background.spawn(async move { recorder.serve_flushes(&client).await });
     background.spawn(run_follow_ups(reloader.subscribe(), queue));
     if let Some(file) = gateway.token_file.clone() {
         background.spawn(token_file::follow(gateway.client.clone(), file));
@@ -117,5 +120,7 @@ async fn run(
 
     // The next start sends any records that remain.
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
+    background.shutdown().await;
+    gateway.recorder.leave(&gateway.client).await;
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use candor_client::WaitingRecord;
 use candor_ledger::time::Micros;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::dead_letter::{DeadLetter, DeadLetters};
 use crate::disk::has_room;
 use crate::file::byte_count;
-use crate::journal::{Journal, preserve_damaged_lines};
+use crate::journal::{DAMAGED_FILE, Journal, preserve_damaged_lines};
 use crate::journaled::{Origin, PendingBatch};
 use crate::record::StandIn;
 use crate::sender::Sender;
@@ -147,6 +147,7 @@ impl DeadLetterManager {
         let mut result = self.scan();
         if let Some(sender) = sender {
             result = result.and(self.apply_erasures(sender).await);
+            result = result.and(self.delete_damaged(sender).await);
             result = result.and(self.retry_queued(sender).await);
             result = result.and(self.store_held(sender).await);
         }
@@ -245,6 +246,36 @@ impl DeadLetterManager {
             result = result.and(summary.erase(&self.files, id, roles));
         }
         result.and(self.scan())
+    }
+
+    /// Deletes the damaged lines that an erasure may cover. Nobody can tell whose they are.
+    async fn delete_damaged(&self, sender: &mut Sender) -> io::Result<()> {
+        for entry in std::fs::read_dir(&self.journal.folder)? {
+            let entry = entry?;
+            if !entry
+                .file_name()
+                .to_string_lossy()
+                .starts_with(DAMAGED_FILE)
+            {
+                continue;
+            }
+
+            let saved = entry.metadata()?.modified()?.duration_since(UNIX_EPOCH);
+            let saved = Micros(
+                saved
+                    .unwrap_or_default()
+                    .as_micros()
+                    .try_into()
+                    .unwrap_or(0),
+            );
+            let guard = &mut sender.erasures;
+            guard.refresh(saved).await.map_err(io::Error::other)?;
+            if guard.has_request_since(saved) {
+                std::fs::remove_file(entry.path())?;
+                tracing::info!(file = %entry.path().display(), "deleted damaged lines, which an erasure may cover");
+            }
+        }
+        Ok(())
     }
 
     /// Sends held segments again to store their dead letters, until one fails.

@@ -88,6 +88,11 @@ impl JournaledRecord {
         self.fields = Fields::Changed(fields);
     }
 
+    /// Drops the content with this role, if there is one.
+    pub fn remove_content(&mut self, role: &str) {
+        self.contents.retain(|(own, ..)| own != role);
+    }
+
     /// Runs the intake.
     pub(crate) fn parse(
         &self,

@@ -17,6 +17,7 @@ mod dead_letter_manager;
 mod derived;
 mod disk;
 mod file;
+mod flush;
 mod health;
 mod held;
 mod journal;

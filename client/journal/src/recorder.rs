@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use candor_client::{Client, Retries};
+use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
 use candor_runtime::{Backoff, locked};
 use tokio::sync::Mutex;
@@ -41,7 +42,8 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration
 
 /// Drains the journal into the ledger and tracks whether the ledger is available.
 pub struct Recorder {
-    journal: Arc<Journal>,
+    pub(crate) journal: Arc<Journal>,
+    last_entry: Arc<std::sync::Mutex<Option<Seq>>>,
     availability: Arc<Availability>,
     /// The reason why the last round failed, if it did.
     failure: std::sync::Mutex<Option<Problem>>,
@@ -69,11 +71,13 @@ struct OpenSegment {
 impl Recorder {
     /// Creates a recorder, which is idle until [`Recorder::run`] is called.
     pub fn new(client: Client, journal: Arc<Journal>) -> Self {
+        let sender = Sender::packing(client.clone());
         Self {
             journal,
-            availability: Arc::new(Availability::new(client.clone())),
+            last_entry: Arc::clone(&sender.last_entry),
+            availability: Arc::new(Availability::new(client)),
             failure: std::sync::Mutex::default(),
-            sender: Mutex::new(Sender::packing(client)),
+            sender: Mutex::new(sender),
         }
     }
 
@@ -107,6 +111,11 @@ impl Recorder {
         health.problems.extend(*locked(&self.failure));
         health.problems.extend(self.journal.problem());
         health
+    }
+
+    /// Returns the last entry that it has added.
+    pub(crate) fn last_entry(&self) -> Option<Seq> {
+        *locked(&self.last_entry)
     }
 
     pub(crate) fn is_failing(&self) -> bool {

@@ -5,6 +5,7 @@
 //! stay pending, because the cause then is not the record.
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 
 use candor_client::{
     ChangeOptions, Client, Deduplicator, ErasureGuard, Error, ErrorCode, Fault, KeyError,
@@ -12,9 +13,11 @@ use candor_client::{
 };
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{ENTRY_LEN_MAX, Subject};
+use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_records::action::Observer;
 use candor_records::schema::field;
+use candor_runtime::locked;
 
 use crate::dead_letter::DeadLetter;
 use crate::derived::DerivedSubjects;
@@ -47,6 +50,8 @@ pub(crate) struct Sender {
     /// `None` for a spool, whose records are stored as its program would store them directly.
     packer: Option<Packer>,
     has_warned: bool,
+    /// The entry of the record that was added last.
+    pub(crate) last_entry: Arc<Mutex<Option<Seq>>>,
     /// The cause of the last failure.
     pub(crate) problem: Option<Problem>,
 }
@@ -103,6 +108,7 @@ impl Sender {
             resolvers: Vec::new(),
             packer: None,
             has_warned: false,
+            last_entry: Arc::default(),
             problem: None,
             client,
         }
@@ -209,6 +215,7 @@ impl Sender {
         for ((mut item, watched), outcome) in items.into_iter().zip(watched).zip(outcomes) {
             match outcome {
                 Ok(recorded) => {
+                    *locked(&self.last_entry) = Some(recorded.seq());
                     self.erasures.watch(watched, recorded.seq());
                     round.dead_letters.extend(item.dead_letter());
                 }

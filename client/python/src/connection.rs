@@ -336,14 +336,17 @@ impl Connection {
         })
     }
 
+    /// Returns the history, and the other cases that the ID stands for.
     fn auditlog<'py>(&self, py: Python<'py>, subject: String) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
             let subject = client.subject(&subject).await?;
-            Ok(AuditTrail::from(client.case_trail(&subject).await?))
+            let trail = client.case_trail(&subject).await?;
+            let others = client.cases_of(&subject).await?.others(&trail.subject);
+            Ok((AuditTrail::from(trail), others))
         })
     }
 
-    /// Returns the file, and a warning for each cached output that it does not prove.
+    /// Returns the file, and a warning for each cached output or gateway that it does not cover.
     fn evidence<'py>(
         &self,
         py: Python<'py>,
@@ -363,9 +366,10 @@ impl Connection {
                 Target::Text(text) => text,
                 fields @ Target::Fields(_) => fields.fingerprint(&client).await?.to_string(),
             };
-            let parsed = client.subject(&subject).await?;
             let entry = entry.map(Seq);
-            if contents && let Subject::Fingerprint(fingerprint) = parsed {
+            if contents
+                && let Ok(Subject::Fingerprint(fingerprint)) = client.subject(&subject).await
+            {
                 let file = client.evidence_with_outputs(fingerprint, entry, Some(&options));
                 let file = file.await?;
                 return Ok((file.render(), candor_client::unproved_outputs(&file, entry)));
@@ -374,20 +378,14 @@ impl Connection {
                 let problem = "needs a fingerprint and `contents=True`";
                 return Err(field_error("entry", problem.to_owned()));
             }
-            if contents {
-                let file = client.evidence_with_contents(&subject, Some(&options));
-                return Ok((Box::pin(file).await?.render(), Vec::new()));
-            }
 
-            let trail = client.case_trail(&parsed).await?;
-            let evidence = trail.evidence(&[]).map_err(|error| {
-                field_error(
-                    "subject",
-                    format!("has no evidence (is it recorded and sealed?): {error}"),
-                )
-            })?;
-            let file = client.anchor_evidence(evidence, &options).await?;
-            Ok((file.render(), Vec::new()))
+            let (set, gaps) = client
+                .evidence_of(&subject, contents, Some(&options))
+                .await?;
+            let warnings = gaps
+                .iter()
+                .map(|gap| format!("the evidence does not cover {gap}"));
+            Ok((set.render(), warnings.collect()))
         })
     }
 
@@ -470,7 +468,6 @@ impl Connection {
                         actor,
                         kind,
                     };
-                    let search = client.follow_case(search).await?;
                     let client = client.clone().with_lost_keys(&lost_keys);
                     Some(
                         match records::parse_period(since.as_deref(), until.as_deref())? {
@@ -618,8 +615,19 @@ impl Connection {
         })
     }
 
-    /// Returns the records of a run, of entries or else of cases. It retracts them if `approval` has
-    /// the reason and the approver.
+    fn note_repeats<'py>(
+        &self,
+        py: Python<'py>,
+        run: String,
+        entries: Vec<u64>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        self.run(py, async move |client: Client| {
+            client.note_repeats(&run, &entries).await
+        })
+    }
+
+    /// Returns the records of a run, of entries or else of cases, and a warning about those that
+    /// another run repeats. It retracts the former if `approval` has the reason and the approver.
     fn retract<'py>(
         &self,
         py: Python<'py>,
@@ -636,20 +644,14 @@ impl Connection {
         self.run(py, async move |client: Client| {
             let preview = client.preview_retraction(&target).await?;
             if let Some((reason, approver)) = &approval {
-                client
-                    .retract_records(
-                        &preview.entries(),
-                        reason,
-                        approver,
-                        ChangeOptions::default(),
-                    )
-                    .await?;
+                client.retract_previewed(&preview, reason, approver).await?;
             }
+            let repeated = preview.describe_repeated();
             let records = preview
                 .records
                 .into_iter()
                 .map(|recorded| Recorded::new(recorded, approval.is_some()));
-            Ok(records.collect::<Vec<_>>())
+            Ok((records.collect::<Vec<_>>(), repeated))
         })
     }
 

@@ -9,7 +9,7 @@ use pyo3::prelude::*;
 pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
     let name = match error {
         Error::Config(_) | Error::Key(_) | Error::Memory { .. } => "ConfigError",
-        Error::Field(_) | Error::Ambiguous { .. } => "FieldError",
+        Error::Field(_) | Error::Ambiguous { .. } | Error::SeveralCases { .. } => "FieldError",
         Error::Conflict { .. } => "Conflict",
         Error::Misbehaviour(_) => "Misbehaviour",
         Error::OutcomeUnknown { .. } => "OutcomeUnknown",

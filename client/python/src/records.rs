@@ -139,7 +139,7 @@ async fn find_existing(
             && (deduplicate || recorded.entry.request_id == item.attempt)
     };
 
-    let mut page = client.find_records(&search).await?;
+    let mut page = client.find_in_case(&search).await?;
     loop {
         if let Some(recorded) = page.entries.into_iter().find(is_match) {
             return Ok(Some(recorded));

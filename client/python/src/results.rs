@@ -345,7 +345,7 @@ fn raw_remaining(remaining: Vec<sdk::Remaining>) -> Vec<(String, &'static str, S
 }
 
 /// The members of `candor.Candidate`, in order.
-type RawCandidate = (u64, String, Vec<u64>, &'static str, String);
+type RawCandidate = (u64, String, Vec<u64>, &'static str, String, Option<String>);
 
 fn raw_candidates(candidates: &[sdk::Candidate]) -> Vec<RawCandidate> {
     let to_raw = |candidate: &sdk::Candidate| {
@@ -355,6 +355,7 @@ fn raw_candidates(candidates: &[sdk::Candidate]) -> Vec<RawCandidate> {
             candidate.entries.iter().map(|seq| seq.0).collect(),
             candidate.reason.as_str(),
             candidate.description(),
+            candidate.passage.clone(),
         )
     };
     candidates.iter().map(to_raw).collect()

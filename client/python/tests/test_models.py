@@ -95,6 +95,24 @@ class ModelTest(ClusterTest):
         self.assertEqual(self.find(decision=self.ids[0]), [])
         self.assertEqual(self.client.find_decisions(model=self.name)["truth"].tolist(), [])
 
+    def test_a_decision_that_two_runs_have_made_goes_with_the_last_of_them(self) -> None:
+        order = {"reason": "wrong batch", "approver": "kim"}
+        for version, step in [("forwards", 1), ("backwards", -1)]:
+            ids = [f"{version}-{text}" for text in self.ids]
+            model = self.wrap(LinearSVC().fit(X, Y), version)
+            runs = []
+            for rows, only_own in [(slice(0, 2), ids[0]), (slice(1, 3), ids[2])]:
+                model.predict(X[rows], ids=ids[rows])
+                runs.append((model.last_run, only_own))
+            self.assertEqual(len(list(self.client.find(decision=ids[1]))), 1)
+
+            (first, first_own), (last, last_own) = runs[::step]
+            with self.assertWarnsRegex(candor.CandorWarning, f"{ids[1]} .run {last}"):
+                taken = self.client.retract(run=first, **order)
+            self.assertEqual([record.decision_id for record in taken], [first_own])
+            taken = self.client.retract(run=last, **order)
+            self.assertEqual({record.decision_id for record in taken}, {ids[1], last_own})
+
     def test_outcomes_arrive_in_parts_and_the_latest_counts(self) -> None:
         model = LogisticRegression().fit(X, Y)
         self.wrap(model).predict(X, ids=self.ids)

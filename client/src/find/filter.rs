@@ -79,7 +79,7 @@ impl RecordFilter {
 
     pub(super) async fn resolve(&self, client: &Client) -> Result<ResolvedFilter, Error> {
         let mut alternatives = Vec::new();
-        let mut rest = client.follow_case(self.search.clone()).await?;
+        let mut rest = self.search.clone();
 
         let mut observed_model = self.observed_model.clone();
         if observed_model.is_none() {

@@ -13,6 +13,8 @@ use candor_records::schema::{Field, Text, field};
 use candor_records::view::Record;
 
 use crate::client::Client;
+use crate::error::Error;
+use crate::record::cases::CaseLink;
 use crate::request::key_ring::KeyRing;
 use crate::request::record::Search;
 
@@ -23,6 +25,7 @@ pub const API_KEY_FIELDS: &[Field<Text>] = &[field::API_KEY_ID.text(), field::CR
 #[derive(Clone)]
 pub struct IdQuery {
     ids: BTreeSet<String>,
+    cases: BTreeSet<String>,
     key_digests: BTreeSet<String>,
 }
 
@@ -40,7 +43,7 @@ impl IdQuery {
         let id = names::normalise(typed);
         let mut query = Self::api_key(client, &id);
         query.ids.extend(names::spellings(typed));
-        query.ids.insert(client.session_key(&id));
+        query.ids.extend(client.session_keys(&id));
         if let Ok(Subject::Decision(case)) = Subject::parse(&id) {
             query.ids.insert(case);
         }
@@ -54,12 +57,38 @@ impl IdQuery {
             if let ["00", trace, _, _] = hex.split('-').collect::<Vec<_>>().as_slice() {
                 query.ids.insert((*trace).to_owned());
             }
-            query
-                .ids
-                .extend([client.session_key(&hex), hex.to_ascii_uppercase(), hex]);
+            query.ids.extend(client.session_keys(&hex));
+            query.ids.extend([hex.to_ascii_uppercase(), hex]);
         }
         query.ids.remove("");
         query
+    }
+
+    /// Like [`Self::any`], and for all records of the [cases](Client::cases) that the text stands for,
+    /// unless it is the ID of one call.
+    ///
+    /// # Errors
+    /// See [`Client::cases`].
+    pub async fn resolve(client: &Client, typed: &str) -> Result<Self, Error> {
+        let mut query = Self::any(client, typed);
+        let id = typed.trim();
+        let set = match client
+            .cases(id.strip_prefix("decision:").unwrap_or(id))
+            .await
+        {
+            // The search by the session's key finds its calls all the same.
+            Err(Error::SeveralCases { .. }) => return Ok(query),
+            set => set?,
+        };
+        let members = set.members().iter();
+        let cases = members.filter(|member| member.link != CaseLink::Call);
+        query.cases = cases.map(|member| member.id.clone()).collect();
+        Ok(query)
+    }
+
+    /// Returns the IDs of the cases that [`Self::resolve`] has found.
+    pub fn cases(&self) -> &BTreeSet<String> {
+        &self.cases
     }
 
     /// Looks for an API key, for several that were sent together, or for a key's recorded digest.
@@ -88,6 +117,7 @@ impl IdQuery {
 
         Self {
             ids: BTreeSet::new(),
+            cases: BTreeSet::new(),
             key_digests: digests
                 .iter()
                 .map(ToString::to_string)
@@ -98,7 +128,7 @@ impl IdQuery {
 
     /// Returns whether an entry is of the case with this ID, or has the ID or the API key.
     pub fn matches(&self, entry: &Entry) -> bool {
-        matches!(&entry.subject, Subject::Decision(case) if self.ids.contains(case))
+        matches!(&entry.subject, Subject::Decision(case) if self.ids.contains(case) || self.cases.contains(case))
             || self.id_field(entry).is_some()
             || self.key_digest(entry).is_some()
     }
@@ -145,12 +175,13 @@ impl IdQuery {
 
     /// Returns the searches for those kinds of ID that nodes of every version index.
     pub(super) fn indexed_searches(&self) -> Vec<Search> {
-        let mut searches = Vec::new();
+        let of_case = |case: &String| Search {
+            decision: Some(case.clone()),
+            ..Search::default()
+        };
+        let mut searches: Vec<_> = self.cases.difference(&self.ids).map(of_case).collect();
         for id in self.ids.iter().filter(|id| name_problem(id).is_none()) {
-            searches.push(Search {
-                decision: Some(id.clone()),
-                ..Search::default()
-            });
+            searches.push(of_case(id));
             for name in [id.clone(), id_name(id)] {
                 searches.push(Search {
                     trace_id: Some(name),

@@ -23,7 +23,7 @@ impl Client {
         };
         let searches = spellings(id)
             .into_iter()
-            .chain([self.session_key(id)])
+            .chain(self.session_keys(id))
             .map(search);
         self.find_more(&NextPage::new(searches)).await
     }

@@ -20,9 +20,11 @@ use self::outcome::{Erasure, ErasurePreview};
 use self::survey::{Start, Survey, records_of};
 use crate::client::Client;
 use crate::error::Error;
-use crate::record::case_id::has_only_holds;
+use crate::record::cases::{CaseLink, CaseSet};
 use crate::record::conceal::normalize_subject;
-use crate::record::erasure_request::{ErasureRequest, decision_target, keyed_decision_targets};
+use crate::record::erasure_request::{
+    ErasureRequest, decision_target, decision_targets, keyed_decision_targets,
+};
 use crate::record::person::{Coverage, Gap, is_keyed};
 use crate::request::options::WaitFor;
 use crate::response::recorded::Recorded;
@@ -33,6 +35,7 @@ mod branches;
 pub(crate) mod candidate;
 mod copies;
 mod eraser;
+pub(super) mod files;
 mod nearby;
 mod nested;
 mod notes;
@@ -52,15 +55,26 @@ pub enum ErasureTarget<'t> {
     /// as [`Erasure::candidates`].
     Person(&'t str),
     /// A decision's or model's contents with these roles. Without roles, all its contents and the
-    /// cached outputs of its calls, or the latest output of a fingerprint. The ID of a session or of
-    /// a later turn stands for its conversation, as far as that has no fork.
+    /// cached outputs of its calls, or the latest output of a fingerprint. A decision ID stands for
+    /// all of its [cases](Client::cases), and for a conversation as far as that has no fork.
     Subject(&'t Subject, &'t [String]),
 }
 
-/// The part of a case that the ID of a session or a turn stands for.
-struct Conversation {
-    case: Subject,
+/// What a subject's ID stands for.
+#[derive(Default)]
+struct Scope {
+    /// The subjects of which everything is meant.
+    whole: Vec<Subject>,
+    /// The cases of which the survey knows the part.
+    partial: BTreeSet<Subject>,
     survey: Survey,
+    set: CaseSet,
+}
+
+impl Scope {
+    fn subjects(&self) -> Vec<Subject> {
+        self.whole.iter().chain(&self.partial).cloned().collect()
+    }
 }
 
 impl ErasureTarget<'_> {
@@ -93,7 +107,8 @@ impl Client {
     /// # Errors
     /// Fails only if it has neither erased anything nor recorded the request; a later failure is in
     /// [`Erasure::error`]. [`Error::Field`] refuses a role that the subject never had, and a reason
-    /// or approver that contains the person's identifier.
+    /// or approver that contains the person's identifier. [`Error::SeveralCases`] refuses an ID that
+    /// may be different people's.
     pub async fn run_erasure(
         &self,
         target: ErasureTarget<'_>,
@@ -123,16 +138,25 @@ impl Client {
         }
         target.check_privacy(reason, approver)?;
 
-        let conversation = Box::pin(self.conversation_behind(target)).await?;
+        self.flush_for(target).await?;
+        let scope = self.scope_of(target).await?;
         let mut unchecked_roles = Vec::new();
-        if let ErasureTarget::Subject(typed, roles) = target {
-            let case = conversation
-                .as_ref()
-                .map_or(typed, |conversation| &conversation.case);
-            unchecked_roles = Box::pin(roles::check(self, &spellings(case), roles)).await?;
+        if let ErasureTarget::Subject(_, roles) = target {
+            unchecked_roles = Box::pin(roles::check(self, &scope.subjects(), roles)).await?;
         }
+
+        // The holds come before the request, on which journals act.
+        let held = self.missing_holds(&self.ids_of(target).await?).await?;
+        if let Err(error) = self.add_missing_holds(&held).await
+            && !is_refusal(&error)
+        {
+            return Err(error);
+        }
+
+        let call = scope.set.with_link(CaseLink::Call).next();
+        let case_of_call = call.map(|member| member.id.clone());
         let requests = self
-            .prepare_erasure(target, conversation.as_ref(), reason, approver)
+            .prepare_erasure(target, &scope, reason, approver)
             .await?;
         let outcomes = ErasureRequest::record(&requests, self).await?;
         let is_refused = outcomes
@@ -145,18 +169,19 @@ impl Client {
             // Journals act on a request, so one that may be recorded may erase something.
             Some(error) => erasure.interruption = Some(error),
             None => {
-                let work = self.erase_values(target, conversation, review, reason, approver);
-                erasure = Box::pin(work).await;
+                // A person can have many values, so only the last of them waits for its seal.
+                let wait_for = match target {
+                    ErasureTarget::Person(_) => WaitFor::Committed,
+                    ErasureTarget::Subject(..) => WaitFor::Sealed,
+                };
+                let mut eraser = Eraser::new(self, reason, approver, wait_for);
+                eraser.missing_holds = held;
+                erasure = Box::pin(self.erase_values(eraser, target, scope, review)).await;
             }
         }
 
         erasure.unchecked_roles = unchecked_roles;
-        if let ErasureTarget::Subject(Subject::Decision(id), _) = target
-            && !erasure.is_found
-        {
-            // The request is recorded, so a hint that cannot be looked up is no error.
-            erasure.case_of_call = Box::pin(self.case_of_any(id)).await.unwrap_or_default();
-        }
+        erasure.case_of_call = case_of_call;
 
         let is_untouched = requests.is_empty() && erasure.erased.is_empty();
         match erasure.interruption {
@@ -209,19 +234,24 @@ impl Client {
         target: ErasureTarget<'_>,
         review: &CandidateReview,
     ) -> Result<ErasurePreview, Error> {
-        let conversation = Box::pin(self.conversation_behind(target)).await?;
+        let gaps = self.flush_for(target).await?;
+        let scope = self.scope_of(target).await?;
         let mut branches = 0;
-        if let (ErasureTarget::Subject(subject, roles), None) = (target, &conversation) {
-            Box::pin(roles::check(self, &spellings(subject), roles)).await?;
-            let trail = self.trail_or_empty(&normalize_subject(subject)).await?;
+        if let ErasureTarget::Subject(_, roles) = target {
+            Box::pin(roles::check(self, &scope.subjects(), roles)).await?;
+        }
+        for subject in &scope.whole {
+            let trail = self.trail_or_empty(subject).await?;
             let records = records_of(&trail);
             let forks = Box::pin(Branches::find(self, &records)).await?.forks;
-            branches = Lineage::new(&records, &forks).branch_count();
+            branches = branches.max(Lineage::new(&records, &forks).branch_count());
         }
 
         let mut eraser = Eraser::new(self, "", "", WaitFor::Committed);
         eraser.dry_run = Some(Vec::new());
-        Box::pin(self.erase_target(&mut eraser, target, conversation, review)).await?;
+        eraser.missing_holds = self.missing_holds(&self.ids_of(target).await?).await?;
+        Box::pin(self.erase_target(&mut eraser, target, scope, review)).await?;
+        eraser.result.not_covered.extend(gaps);
 
         let others = eraser.shared.find(self).await?;
         let other_results = others.len();
@@ -271,7 +301,9 @@ impl Client {
             Follow::Stated,
         ))
         .await?;
+        survey.list_uploads(self).await?;
         if may_read_contents {
+            survey.add_cases_of_sessions(self).await?;
             Box::pin(survey.add_quotations(self, &notes.listed)).await?;
         }
         survey
@@ -298,32 +330,73 @@ impl Client {
             .into_finished()
     }
 
-    /// Returns what an ID from a gateway's response stands for, if it is no case itself.
-    async fn conversation_behind(
-        &self,
-        target: ErasureTarget<'_>,
-    ) -> Result<Option<Conversation>, Error> {
-        let ErasureTarget::Subject(subject @ Subject::Decision(id), _) = target else {
-            return Ok(None);
-        };
-        let own = self.trail_or_empty(&normalize_subject(subject)).await?;
-        if !has_only_holds(&own) || own.hold().is_some() {
-            return Ok(None);
+    async fn flush_for(&self, target: ErasureTarget<'_>) -> Result<Vec<Gap>, Error> {
+        match target {
+            ErasureTarget::Subject(Subject::Model(_) | Subject::Ledger, _) => Ok(Vec::new()),
+            _ => self.flush_gateways().await,
         }
-        let Some(case) = self.case_of(id).await?.map(Subject::Decision) else {
-            return Ok(None);
-        };
+    }
 
-        let cases = BTreeSet::from([case.clone()]);
-        let survey = Survey::new(self, cases, Start::Calls(id), Follow::Line).await?;
-        Ok(Some(Conversation { case, survey }))
+    /// Returns the IDs of a target's own cases, which may also be those of held sessions.
+    async fn ids_of(&self, target: ErasureTarget<'_>) -> Result<Vec<String>, Error> {
+        let cases = match target {
+            ErasureTarget::Person(person) => cases_of(
+                &self
+                    .find_pseudonyms(&self.coverage(person).await?.names())
+                    .await?,
+            ),
+            ErasureTarget::Subject(subject, _) => BTreeSet::from([subject.clone()]),
+        };
+        let id = |case| match case {
+            Subject::Decision(id) => Some(names::display(&id).into_owned()),
+            _ => None,
+        };
+        Ok(cases.into_iter().filter_map(id).collect())
+    }
+
+    #[compiled_once]
+    async fn scope_of(&self, target: ErasureTarget<'_>) -> Result<Scope, Error> {
+        let ErasureTarget::Subject(typed, _) = target else {
+            return Ok(Scope::default());
+        };
+        let set = self.cases_of(typed).await?;
+
+        // The ID of one call might mean that call or all of its case, so it is not followed.
+        let mut scope = Scope::default();
+        let mut parts = Vec::new();
+        for member in set.members() {
+            match (member.link, &member.part) {
+                (CaseLink::Session | CaseLink::Trace, _) => {
+                    scope.partial.insert(member.subject());
+                }
+                (CaseLink::Span, Some(part)) => parts.push((member.subject(), part)),
+                (CaseLink::Span, None) | (CaseLink::Own, _) => scope.whole.push(member.subject()),
+                (CaseLink::Call, _) => {}
+            }
+        }
+        if set.with_link(CaseLink::Call).next().is_none() {
+            set.ensure_one_party()?;
+        }
+        if scope.whole.is_empty() && scope.partial.is_empty() {
+            scope.whole = spellings(typed);
+        }
+
+        let cases = scope.partial.clone();
+        scope.survey = Survey::new(self, cases, Start::Calls(&set), Follow::Line).await?;
+        for (case, part) in parts {
+            scope
+                .survey
+                .spare_except(&self.trail_or_empty(&case).await?, part);
+            scope.partial.insert(case);
+        }
+        Ok(Scope { set, ..scope })
     }
 
     /// Makes the checks that need the ledger, and returns the requests to record.
     async fn prepare_erasure(
         &self,
         target: ErasureTarget<'_>,
-        conversation: Option<&Conversation>,
+        scope: &Scope,
         reason: &str,
         approver: &str,
     ) -> Result<Vec<ErasureRequest>, Error> {
@@ -339,26 +412,38 @@ impl Client {
                 (names, [].as_slice())
             }
             ErasureTarget::Subject(typed, roles) => {
-                let case = conversation.map_or(typed, |conversation| &conversation.case);
-
-                // A request for the case would also reach the waiting turns of its other branches.
-                let is_partial = conversation.is_some_and(|conversation| {
-                    conversation
-                        .survey
-                        .candidates
-                        .iter()
-                        .any(|candidate| candidate.subject == *case)
-                });
-                let subject = if is_partial { typed } else { case };
-                (
-                    self.subject_targets(&normalize_subject(subject)).await?,
-                    roles,
-                )
+                (self.scope_targets(typed, scope).await?, roles)
             }
         };
 
         let request = |name| ErasureRequest::new(name, roles, reason, approver);
         Ok(names.into_iter().map(request).collect())
+    }
+
+    /// Returns the names in the requests for a typed subject.
+    async fn scope_targets(&self, typed: &Subject, scope: &Scope) -> Result<Vec<String>, Error> {
+        // A request for a case would also reach the waiting turns of its other branches.
+        let is_whole = |case: &&Subject| !scope.survey.divided.contains(case);
+        let mut subjects: BTreeSet<_> = scope.whole.iter().map(normalize_subject).collect();
+        subjects.extend(scope.partial.iter().filter(is_whole).cloned());
+        if subjects.is_empty() {
+            subjects.insert(normalize_subject(typed));
+        }
+
+        let mut targets = Vec::new();
+        for subject in &subjects {
+            targets.extend(self.subject_targets(subject).await?);
+        }
+
+        // The first call of a session may be in flight, and a journal knows it only by this key.
+        if let Subject::Decision(id) = typed
+            && scope.set.members().is_empty()
+            && self.key_ring().is_some()
+        {
+            let keys = self.session_keys(id).into_iter().map(Subject::Decision);
+            targets.extend(keys.map(|key| decision_target(&key)));
+        }
+        Ok(targets)
     }
 
     /// Returns the names that the requests about a subject give it.
@@ -379,20 +464,20 @@ impl Client {
 
     async fn erase_values(
         &self,
+        mut eraser: Eraser<'_>,
         target: ErasureTarget<'_>,
-        conversation: Option<Conversation>,
+        scope: Scope,
         review: &CandidateReview,
-        reason: &str,
-        approver: &str,
     ) -> Erasure {
-        // A person can have many values, so only the last of them waits for its seal.
-        let wait_for = match target {
-            ErasureTarget::Person(_) => WaitFor::Committed,
-            ErasureTarget::Subject(..) => WaitFor::Sealed,
+        // A call that has ended since the first flush may have been sent before its gateway saw
+        // the request. Such a gateway may have no right to erase it.
+        let found = match self.flush_for(target).await {
+            Ok(gaps) => {
+                eraser.result.not_covered = gaps;
+                Box::pin(self.erase_target(&mut eraser, target, scope, review)).await
+            }
+            Err(error) => Err(error),
         };
-        let mut eraser = Eraser::new(self, reason, approver, wait_for);
-
-        let found = Box::pin(self.erase_target(&mut eraser, target, conversation, review)).await;
 
         // What was found before a failure is still erased.
         let flushed = eraser.flush().await;
@@ -415,20 +500,25 @@ impl Client {
         &self,
         eraser: &mut Eraser<'_>,
         target: ErasureTarget<'_>,
-        conversation: Option<Conversation>,
+        scope: Scope,
         review: &CandidateReview,
     ) -> Result<(), Error> {
         let notes;
-        match (target, conversation) {
-            (ErasureTarget::Person(person), _) => {
+        let mut roles = [].as_slice();
+        match target {
+            ErasureTarget::Person(person) => {
                 let coverage = self.coverage(person).await?;
                 let names = coverage.names();
                 let found = self.find_pseudonyms(&names).await?;
-                eraser.result.not_covered.clone_from(&coverage.gaps);
+                eraser
+                    .result
+                    .not_covered
+                    .extend(coverage.gaps.iter().cloned());
                 notes = CandidateNotes::load(self, &request_targets(coverage)).await?;
 
                 let start = Start::Person(&names);
                 let mut survey = Survey::new(self, cases_of(&found), start, Follow::Line).await?;
+                survey.add_cases_of_sessions(self).await?;
                 survey.add_quotations(self, &notes.listed).await?;
                 if eraser.dry_run.is_none() {
                     notes
@@ -439,28 +529,26 @@ impl Client {
                 eraser.limit_to(survey, review.after(&notes.excluded));
                 eraser.erase_person(&names, &found).await?;
             }
-            (ErasureTarget::Subject(typed, roles), Some(Conversation { case, survey })) => {
-                notes = CandidateNotes::load(self, &self.subject_targets(typed).await?).await?;
-                eraser.limit_to(survey, review.after(&notes.excluded));
-                eraser.erase_subject(&case, roles).await?;
-            }
-            (ErasureTarget::Subject(subject, roles), None) => {
-                for subject in spellings(subject) {
-                    eraser.erase_subject(&subject, roles).await?;
+            ErasureTarget::Subject(typed, typed_roles) => {
+                let subjects = scope.subjects();
+                roles = typed_roles;
+                notes = CandidateNotes::load(self, &decision_targets(typed, self)).await?;
+
+                eraser.limit_to(scope.survey, review.after(&notes.excluded));
+                for subject in &subjects {
+                    eraser.erase_subject(subject, roles).await?;
                 }
 
                 // All of the case is meant, and nothing else: the rest of its trace is only named.
-                eraser.settle_candidates(roles).await?;
-                eraser.result.candidates.clear();
-                return Ok(());
+                if scope.partial.is_empty() {
+                    eraser.settle(roles).await?;
+                    eraser.result.candidates.clear();
+                    return Ok(());
+                }
             }
         }
 
-        let roles = match target {
-            ErasureTarget::Person(_) => &[],
-            ErasureTarget::Subject(_, roles) => roles,
-        };
-        let excluded = eraser.settle_candidates(roles).await?;
+        let excluded = eraser.settle(roles).await?;
         if eraser.dry_run.is_none() {
             notes.add_excluded(&excluded, self, eraser.approver).await?;
         }
@@ -479,7 +567,8 @@ impl Client {
         let Some(late) = records.iter().find(|record| record.entry.seq == seq) else {
             return Ok(());
         };
-        if trail.hold().is_some() {
+        let session = late.get(field::CONVERSATION);
+        if trail.hold().is_some() || self.is_session_held(subject, session).await? {
             return Ok(());
         }
 
@@ -488,7 +577,7 @@ impl Client {
             || (late.get(field::CAPTURE) == Some(CaptureMethod::Telemetry)
                 && late.has(field::PERSON));
         let names = tenant::persons(late.entry);
-        let division = Start::Person(&names).divide(self, &records, &BTreeSet::new(), Follow::Line);
+        let division = Start::Person(&names).divide(&records, &BTreeSet::new(), Follow::Line);
         let own: BTreeSet<_> = division.own.iter().map(|record| record.entry.seq).collect();
         records.retain(|record| {
             let is_earlier = record.occurred() <= request.time

@@ -15,6 +15,7 @@ use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_records::names;
 use candor_records::settings::Retention;
+use candor_records::transcript::role;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -87,6 +88,19 @@ pub(super) fn unnamed_targets(subject: &Subject, client: &Client) -> Vec<String>
 /// The same for a person with these pseudonyms.
 pub(super) fn person_targets(pseudonyms: Vec<String>) -> Vec<String> {
     with_hashes(pseudonyms)
+}
+
+/// Adds the role that has the same words: a gateway stores a stream both as events and as text.
+pub(super) fn with_streamed_forms(roles: &[String]) -> Vec<String> {
+    let forms = [role::ANSWER, role::ANSWER_TEXT];
+    let mut all = roles.to_vec();
+    if roles.iter().any(|role| forms.contains(&role.as_str())) {
+        let missing = forms
+            .iter()
+            .filter(|form| !roles.iter().any(|role| role == *form));
+        all.extend(missing.map(|form| (*form).to_owned()));
+    }
+    all
 }
 
 fn under_each_key(prefix: &str, subject: &Subject, client: &Client) -> Vec<String> {

@@ -1,4 +1,4 @@
-//! Fetches the ciphertexts and record keys with which a file proves contents.
+//! Makes the evidence of cases, with the ciphertexts and record keys that prove their contents.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,11 +10,16 @@ use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
+use candor_records::evidence_set::EvidenceSet;
+use candor_records::lineage::is_turn;
+use candor_records::schema::field;
 use candor_records::view::Record;
 
 use super::batch_read::{Access, Wanted};
+use super::cases::CaseLink;
 use super::content::Purpose;
 use super::packed::reader::{ContentReader, open_key};
+use super::person::Gap;
 use crate::anchor::AnchorOptions;
 use crate::client::Client;
 use crate::error::Error;
@@ -37,13 +42,44 @@ pub struct ExportedContents {
 }
 
 impl Client {
+    /// Returns the evidence of all [cases](Client::cases) that an ID stands for, or that of another
+    /// subject, with the gateways whose calls may be missing. See [`Client::evidence_with_contents`]
+    /// for `with_contents` and `anchors`.
+    ///
+    /// # Errors
+    /// [`Error::SeveralCases`] if the cases may be different people's. See
+    /// [`Client::evidence_with_contents`] for the rest.
+    #[compiled_once]
+    pub async fn evidence_of(
+        &self,
+        subject: &str,
+        with_contents: bool,
+        anchors: Option<&AnchorOptions>,
+    ) -> Result<(EvidenceSet, Vec<Gap>), Error> {
+        let (subject, gaps) = self.subject_after_flush(subject).await?;
+        if let (Subject::Fingerprint(fingerprint), true) = (&subject, with_contents) {
+            let file = self
+                .evidence_with_outputs(*fingerprint, None, anchors)
+                .await?;
+            return Ok((file.into(), gaps));
+        }
+
+        let (first, further) = self.trails_to_export(&subject).await?;
+        let mut set = EvidenceSet::from(self.prove_trail(first, with_contents, anchors).await?);
+        for trail in further {
+            set.push(self.prove_trail(trail, with_contents, anchors).await?);
+        }
+        Ok((set, gaps))
+    }
+
     /// Returns evidence that also proves the contents of a subject's records, such as prompts and
     /// responses. Whoever has the file can read them, and no erasure reaches it. The ledger records
     /// the export. Without `anchors`, the file has no heads or time stamps. For a fingerprint, it is
     /// [`Client::evidence_with_outputs`].
     ///
     /// # Errors
-    /// Fails if a content that is not erased cannot be read. See [`Client::read_content`] and
+    /// Fails if a content that is not erased cannot be read. [`Error::SeveralCases`] if the ID stands
+    /// for more than one case, which takes [`Client::evidence_of`]. See [`Client::read_content`] and
     /// [`Client::anchor_evidence`].
     #[compiled_once]
     pub async fn evidence_with_contents(
@@ -51,18 +87,96 @@ impl Client {
         subject: &str,
         anchors: Option<&AnchorOptions>,
     ) -> Result<EvidenceFile, Error> {
-        let subject = self.subject(subject).await?;
+        let (subject, gaps) = self.subject_after_flush(subject).await?;
+        for gap in gaps {
+            tracing::warn!("the evidence does not cover {gap}");
+        }
         if let Subject::Fingerprint(fingerprint) = subject {
             return self.evidence_with_outputs(fingerprint, None, anchors).await;
         }
 
-        let mut trail = self.case_trail(&subject).await?;
+        self.cases_of(&subject).await?.ensure_single()?;
+        let (trail, _) = self.trails_to_export(&subject).await?;
+        self.prove_trail(trail, true, anchors).await
+    }
+
+    /// Like [`Client::literal_subject`], once gateways have recorded the calls that it may be about.
+    #[doc(hidden)]
+    #[compiled_once]
+    pub async fn subject_after_flush(&self, text: &str) -> Result<(Subject, Vec<Gap>), Error> {
+        let mut gaps = Vec::new();
+        if matches!(
+            Subject::parse(text.trim()),
+            Ok(Subject::Decision(_)) | Err(_)
+        ) {
+            gaps = self.flush_gateways().await?;
+        }
+        Ok((self.literal_subject(text).await?, gaps))
+    }
+
+    /// Returns the lifecycles that an export of a subject covers: the first, and the others.
+    ///
+    /// # Errors
+    /// [`Error::SeveralCases`] if that might disclose somebody else's records.
+    #[doc(hidden)]
+    #[compiled_once]
+    pub async fn trails_to_export(
+        &self,
+        subject: &Subject,
+    ) -> Result<(AuditTrail, Vec<AuditTrail>), Error> {
+        let set = self.cases_of(subject).await?;
+        set.ensure_one_party()?;
+
+        let mut trails = Vec::new();
+        for member in set.members() {
+            let trail = self.lifecycle(member.subject()).await?;
+            let is_of_other_session = |record: Record<'_>| {
+                is_turn(record) && record.has(field::CONVERSATION) && !set.is_of_session(record)
+            };
+            let mut records = trail
+                .entries
+                .iter()
+                .filter_map(|event| Record::of(&event.entry));
+            if member.part.is_some() {
+                return Err(set.choice("its trace also has the calls of other cases"));
+            }
+            if member.link == CaseLink::Session && records.any(is_of_other_session) {
+                return Err(set.choice("its calls are in a case with those of other sessions"));
+            }
+            trails.push(trail);
+        }
+
+        let mut trails = trails.into_iter();
+        let first = match trails.next() {
+            Some(first) => first,
+            None => self.auditlog(&subject.to_string()).await?,
+        };
+        Ok((first, trails.collect()))
+    }
+
+    /// Returns the evidence of one lifecycle.
+    #[doc(hidden)]
+    #[compiled_once]
+    pub async fn prove_trail(
+        &self,
+        trail: AuditTrail,
+        with_contents: bool,
+        anchors: Option<&AnchorOptions>,
+    ) -> Result<EvidenceFile, Error> {
+        let mut trail = trail;
         let mut exported = ExportedContents::default();
-        if let Some(first) = self.record_export(&wanted(&trail, |_| true)?).await? {
+        if with_contents && let Some(first) = self.record_export(&wanted(&trail, |_| true)?).await?
+        {
             // The file ends with that entry, so that nobody can cut off its last turn unnoticed.
-            trail = self.auditlog(&trail.subject.to_string()).await?;
+            trail = self.lifecycle(trail.subject).await?;
             trail.entries.retain(|event| event.entry.seq <= first);
             exported = self.fetch_all(&trail, &wanted(&trail, |_| true)?).await?;
+        } else if let Some(newest) = trail.entries.last()
+            && newest.path.is_none()
+        {
+            // The caller has probably just seen the newest entry, and expects it in the file.
+            self.receipt(newest.entry.seq).await?;
+            trail = self.lifecycle(trail.subject).await?;
         }
         if let Some(failure) = exported.failures.into_iter().next() {
             return Err(failure);

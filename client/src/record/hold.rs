@@ -12,7 +12,9 @@ use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::names;
 use candor_records::schema::{HoldAction, RecordFields, RecordKind, field};
+use candor_records::view::Record;
 
+use self::standing::StandingHolds;
 use super::erasure_request::{ErasureRequest, decision_targets, person_targets};
 use crate::client::Client;
 use crate::error::Error;
@@ -20,10 +22,8 @@ use crate::request::options::ChangeOptions;
 use crate::request::record::NewRecord;
 use crate::response::recorded::{Recorded, occurred};
 
-mod candidates;
-
-const SESSION_ADVICE: &str = "If this is the ID of a call or a session, its chat is NOT affected: \
-    repeat this with the ID of each case that `candor record find ID` lists";
+mod derived;
+mod standing;
 
 /// A legal hold that was set or lifted.
 #[derive(Clone, Debug)]
@@ -31,6 +31,9 @@ const SESSION_ADVICE: &str = "If this is the ID of a call or a session, its chat
 pub struct HoldChange {
     /// The `hold` record.
     pub recorded: Recorded,
+    /// The other cases for which it was repeated: those that its ID stands for, their uploads, and
+    /// the other branches of their conversations.
+    pub cases: Vec<Subject>,
     /// What the caller should check, such as an ID that has no records.
     pub warnings: Vec<String>,
     /// After a lift, the erasures that the hold has blocked, oldest first.
@@ -55,6 +58,25 @@ pub struct WaitingErasure {
     pub approver: String,
 }
 
+impl HoldChange {
+    fn new(recorded: Recorded) -> Self {
+        Self {
+            recorded,
+            cases: Vec::new(),
+            warnings: Vec::new(),
+            waiting: Vec::new(),
+        }
+    }
+}
+
+impl WaitingErasure {
+    /// One erasure leaves a request for each key, spelling and case.
+    fn is_like(&self, other: &Self) -> bool {
+        (&self.person, &self.roles, &self.reason, &self.approver)
+            == (&other.person, &other.roles, &other.reason, &other.approver)
+    }
+}
+
 impl fmt::Display for WaitingErasure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scope = match (&self.person, self.roles.as_slice()) {
@@ -75,7 +97,7 @@ impl fmt::Display for WaitingErasure {
 
 impl Client {
     /// Puts a decision or a model under a legal hold, and waits until that is sealed. The other
-    /// cases that may be part of its conversation are held too, and a warning names them.
+    /// [cases](HoldChange::cases) of its ID are held too. A warning names those that only quote it.
     ///
     /// # Errors
     /// See [`Client::add_record`].
@@ -109,24 +131,10 @@ impl Client {
     #[doc(hidden)]
     #[compiled_once]
     pub async fn holds(&self) -> Result<Vec<Recorded>, Error> {
-        let search = crate::Search {
-            kind: Some(RecordKind::Hold.to_string()),
-            ..crate::Search::default()
-        };
-        let mut records = self.find_all(&search).await?;
-        records.sort_by_key(Recorded::seq);
-
-        let mut standing = BTreeMap::new();
-        for record in records {
-            let subject = record.entry.subject.clone();
-            if is_hold_set(&record.entry) == Some(true) {
-                standing.entry(subject).or_insert(record);
-            } else {
-                standing.remove(&subject);
-            }
-        }
-
-        let mut holds: Vec<_> = standing.into_values().collect();
+        let standing = StandingHolds::read(self).await?.by_subject.into_values();
+        let mut holds: Vec<_> = standing
+            .filter_map(|holds| holds.into_iter().next())
+            .collect();
         holds.sort_by_key(|record| std::cmp::Reverse(record.seq()));
         Ok(holds)
     }
@@ -136,37 +144,44 @@ impl Client {
     /// The record is in the ledger, so a look-up that fails is one more warning and no error.
     #[compiled_once]
     pub async fn describe_hold(&self, recorded: Recorded) -> HoldChange {
-        let mut change = HoldChange {
-            recorded,
-            warnings: Vec::new(),
-            waiting: Vec::new(),
-        };
-        if let Err(error) = self.examine_hold(&mut change).await {
-            change.warnings.push(format!(
-                "the change of the hold is recorded, but its case could not be checked for records \
-                 and waiting erasures: {error}. {SESSION_ADVICE}"
-            ));
-        }
+        let mut change = HoldChange::new(recorded);
+        self.examine_hold(&mut change).await;
         change
     }
 
-    /// Like [`Client::describe_hold`], and repeats the change for the candidates of its case.
+    /// Like [`Client::describe_hold`], and repeats the change for the other cases of its ID.
     #[doc(hidden)]
     #[compiled_once]
     pub async fn finish_hold(&self, recorded: Recorded) -> HoldChange {
-        let mut change = self.describe_hold(recorded).await;
-        match Box::pin(candidates::repeat(self, &change.recorded.entry)).await {
-            Ok(warnings) => change.warnings.extend(warnings),
-            // The description has warned of a token that may not read.
-            Err(error)
-                if error.error_code() == Some(ErrorCode::PermissionDenied)
-                    && !change.warnings.is_empty() => {}
-            Err(error) => change.warnings.push(format!(
-                "the change of the hold is recorded, but not for the other branches and copies \
-                 that its conversation may have, so repeat it: {error}"
-            )),
+        let mut change = HoldChange::new(recorded);
+        match self.repeat_hold(&mut change).await {
+            // The description warns of a token that may not read.
+            Err(error) if error.error_code() != Some(ErrorCode::PermissionDenied) => {
+                change.warnings.push(format!(
+                    "the change of the hold is recorded, but not for the other cases that its ID \
+                     may stand for, so repeat it: {error}"
+                ));
+            }
+            _ => {}
         }
+        self.examine_hold(&mut change).await;
         change
+    }
+
+    #[compiled_once]
+    async fn repeat_hold(&self, change: &mut HoldChange) -> Result<(), Error> {
+        if is_hold_set(&change.recorded.entry) == Some(false) {
+            return derived::lift(self, change).await;
+        }
+
+        if matches!(change.recorded.entry.subject, Subject::Decision(_)) {
+            for gap in self.flush_gateways().await? {
+                change
+                    .warnings
+                    .push(format!("the hold may not cover {gap}"));
+            }
+        }
+        derived::set(self, change).await
     }
 
     async fn add_hold(
@@ -185,47 +200,78 @@ impl Client {
         Ok(self.finish_hold(recorded).await)
     }
 
-    async fn examine_hold(&self, change: &mut HoldChange) -> Result<(), Error> {
-        let hold = &change.recorded.entry;
-        let trail = self.trail_or_empty(&hold.subject).await?;
-        let mut entries: Vec<_> = trail.entries.iter().map(|event| &event.entry).collect();
-        let name = escaped(&hold.subject.to_string()).to_string();
+    #[compiled_once]
+    async fn examine_hold(&self, change: &mut HoldChange) {
+        let examined = if is_hold_set(&change.recorded.entry) == Some(false) {
+            self.examine_lift(change).await
+        } else {
+            self.examine_set(change).await
+        };
+        if let Err(error) = examined {
+            change.warnings.push(format!(
+                "the change of the hold is recorded, but its case could not be checked for records \
+                 and waiting erasures: {error}. If this is the ID of a session, repeat it with a \
+                 token that may read"
+            ));
+        }
+    }
 
-        if is_hold_set(hold) != Some(false) {
-            let is_other_record = |entry: &&Entry| matches!(&entry.body, Body::RecordAdd(add) if add.kind != RecordKind::Hold);
-            if !entries.iter().any(is_other_record) {
-                change.warnings.push(format!(
-                    "`{name}` has no records, so check the ID. The hold is recorded, and protects \
-                     any that arrive later under that case ID. {SESSION_ADVICE}"
-                ));
+    async fn examine_set(&self, change: &mut HoldChange) -> Result<(), Error> {
+        let subject = &change.recorded.entry.subject;
+        let trail = self.trail_or_empty(subject).await?;
+        let mut records = trail
+            .entries
+            .iter()
+            .filter_map(|event| Record::of(&event.entry));
+        if records.all(|record| record.is_a(RecordKind::Hold))
+            && self.cases_of(subject).await?.members().is_empty()
+        {
+            change.warnings.push(format!(
+                "`{}` has no records, so check the ID: the hold protects nothing yet. It is \
+                 recorded, and protects what arrives later under that case ID or session ID",
+                escaped(&subject.to_string())
+            ));
+        }
+        Ok(())
+    }
+
+    async fn examine_lift(&self, change: &mut HoldChange) -> Result<(), Error> {
+        let lift = &change.recorded.entry;
+        for subject in std::iter::once(&lift.subject).chain(&change.cases) {
+            let trail = self.trail_or_empty(subject).await?;
+            let mut entries: Vec<_> = trail.entries.iter().map(|event| &event.entry).collect();
+            entries.retain(|entry| entry.seq < lift.seq);
+            entries.push(lift);
+
+            let periods = held_periods(&entries);
+            if change.cases.is_empty() && periods.last().is_none_or(|last| last.end != lift.seq) {
+                let name = subject.to_string();
+                let warning = format!("`{}` was not under a hold, so check the ID", escaped(&name));
+                change.warnings.push(warning);
             }
-            return Ok(());
-        }
 
-        entries.retain(|entry| entry.seq < hold.seq);
-        entries.push(hold);
-        let periods = held_periods(&entries);
-        if periods.last().is_none_or(|last| last.end != hold.seq) {
-            let warning = format!("`{name}` was not under a hold, so check the ID");
-            change.warnings.push(warning);
+            for erasure in self.blocked_erasures(subject, &entries, &periods).await? {
+                if !change.waiting.iter().any(|known| known.is_like(&erasure)) {
+                    change.waiting.push(erasure);
+                }
+            }
         }
-
-        change.waiting = self.blocked_erasures(hold, &entries, &periods).await?;
+        change.waiting.sort_by_key(|erasure| erasure.seq);
         Ok(())
     }
 
     /// Lists the requests from the held periods that no request outside them has made up for.
     async fn blocked_erasures(
         &self,
-        lift: &Entry,
+        subject: &Subject,
         entries: &[&Entry],
         periods: &[Range<Seq>],
     ) -> Result<Vec<WaitingErasure>, Error> {
-        let Some(first) = periods.first() else {
+        let (Some(first), Some(lift)) = (periods.first(), entries.last()) else {
             return Ok(Vec::new());
         };
 
-        let targets = self.erasure_targets(&lift.subject, entries);
+        let targets = self.erasure_targets(subject, entries);
         let applies = |request: &ErasureRequest| {
             let target = targets.get(&request.target);
             target.is_some_and(|target| target.since <= request.time)
@@ -247,22 +293,16 @@ impl Client {
                 continue;
             }
 
-            let reason = names::display(&request.reason).into_owned();
-            let approver = names::display(&request.approver).into_owned();
-
-            // One erasure of a person leaves a request for each key and spelling.
-            let is_repeated = |other: &WaitingErasure| {
-                is_same(other) && other.reason == reason && other.approver == approver
+            let erasure = WaitingErasure {
+                seq,
+                time: request.time,
+                person,
+                reason: names::display(&request.reason).into_owned(),
+                approver: names::display(&request.approver).into_owned(),
+                roles: request.roles,
             };
-            if !waiting.iter().any(is_repeated) {
-                waiting.push(WaitingErasure {
-                    seq,
-                    time: request.time,
-                    person,
-                    roles: request.roles,
-                    reason,
-                    approver,
-                });
+            if !waiting.iter().any(|known| known.is_like(&erasure)) {
+                waiting.push(erasure);
             }
         }
         Ok(waiting)

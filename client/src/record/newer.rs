@@ -26,7 +26,7 @@ impl Client {
         after: Option<Seq>,
         since: Micros,
     ) -> Result<Vec<Entry>, Error> {
-        let first = NextPage::new(self.searches(search).await?);
+        let first = NextPage::new(self.spelled_searches(search).await?);
         let mut next = Some(first.with_page_size(FIRST_PAGE_SIZE));
         let mut entries = Vec::new();
         while let Some(request) = next {

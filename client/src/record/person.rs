@@ -6,6 +6,7 @@ use std::sync::Arc;
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::{DigestAlgorithm, TaggedDigest, sha3_256};
 use candor_ledger::entry::tenant::{self, Register};
+use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::{FieldError, name_problem};
 use candor_macros::compiled_once;
 use candor_records::names;
@@ -16,9 +17,9 @@ use crate::request::key_ring::{KeyError, KeyRing};
 use crate::transport::register::TenantState;
 
 /// The start of the text that [`Client::deferred_pseudonym`] returns.
-const DEFERRED: &str = "candor-person,";
+pub(super) const DEFERRED: &str = "candor-person,";
 
-/// A part of the ledger in which a search for a person may have missed something.
+/// A part of the ledger in which a search for a person or a case may have missed something.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Gap {
@@ -38,6 +39,8 @@ pub enum Gap {
     UnreadCalls(usize),
     /// More conversations begin like the person's than can be listed.
     FurtherBranches,
+    /// The gateway with this name did not confirm that the calls it has answered are in the ledger.
+    Gateway(String),
 }
 
 impl Gap {
@@ -52,6 +55,7 @@ impl Gap {
             Self::OtherKeys => "other_keys",
             Self::UnreadCalls(_) => "unread_calls",
             Self::FurtherBranches => "further_branches",
+            Self::Gateway(_) => "gateway",
         }
     }
 
@@ -82,6 +86,11 @@ impl fmt::Display for Gap {
             Self::UnreadCalls(count) => write!(
                 f,
                 "{count} further calls of the same hours that name nobody: search them for a phrase"
+            ),
+            Self::Gateway(name) => write!(
+                f,
+                "calls that may still wait in the journal of gateway `{}`, which is down or cut off",
+                escaped(name)
             ),
             Self::FurtherBranches => f.write_str(
                 "further conversations with the same beginning, which are too many to list",
@@ -156,10 +165,7 @@ impl Client {
     /// programs that queue records on disk. Unlike a pseudonym, it stays right whatever the register
     /// says when the record is added.
     pub fn deferred_pseudonym(&self, person: &str) -> String {
-        let exact = self.keyed(person_digest(person, false));
-        let folded = self.keyed(person_digest(person, true));
-        let key = self.inner.tenant_key.as_ref().map(|key| key.id());
-        format!("{DEFERRED}{},{exact},{folded}", key.unwrap_or_default())
+        self.link_secret().deferred_pseudonym(person)
     }
 
     /// Returns a digest as a record's `source_id` has it: under the current key, under each earlier

@@ -20,6 +20,7 @@ use crate::request::record::{NewRecord, Search};
 use crate::response::recorded::Recorded;
 
 pub(crate) mod preview;
+mod runs;
 
 /// Entries in one retraction. Each takes up to 17 of a record's 8,192 bytes.
 const LISTED_MAX: usize = 256;

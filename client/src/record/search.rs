@@ -184,7 +184,8 @@ impl NextPage {
 
 impl Client {
     /// Returns the newest entries that match all criteria of a search, under any spelling of its
-    /// names. For a person, it covers all of [`Client::pseudonyms`].
+    /// names. For a person, it covers all of [`Client::pseudonyms`], and for a decision ID all of
+    /// [`Client::cases`].
     ///
     /// # Errors
     /// [`Error::Key`] if the search is for a person, and the client lacks a key that the tenant has
@@ -320,7 +321,15 @@ impl Client {
     #[doc(hidden)]
     #[compiled_once]
     pub async fn find_all(&self, search: &Search) -> Result<Vec<Recorded>, Error> {
-        self.find_rest(NextPage::new(self.searches(search).await?))
+        self.find_rest(NextPage::new(self.spelled_searches(search).await?))
+            .await
+    }
+
+    /// Like [`Client::find_records`], but a decision ID stands only for its own case.
+    #[doc(hidden)]
+    #[compiled_once]
+    pub async fn find_in_case(&self, search: &Search) -> Result<SearchPage, Error> {
+        self.find_more(&NextPage::new(self.spelled_searches(search).await?))
             .await
     }
 
@@ -345,23 +354,28 @@ impl Client {
         Ok(entries)
     }
 
-    /// Like [`Client::spelled_searches`], and also for the case that a turn's ID stands for.
+    /// Like [`Client::spelled_searches`], and for all [cases](Client::cases) of a decision ID.
     pub(crate) async fn searches(&self, search: &Search) -> Result<Vec<Search>, Error> {
         let mut searches = self.spelled_searches(search).await?;
-        if let Some(id) = &search.decision
-            && let Some(case) = self.case_of_turn(id).await?
-        {
-            let of_case = Search {
-                decision: Some(case),
-                ..search.clone()
-            };
-            searches.extend(self.spelled_searches(&of_case).await?);
+        let Some(id) = &search.decision else {
+            return Ok(searches);
+        };
+
+        let typed = spellings(id);
+        for member in self.cases(id).await?.members() {
+            if !typed.contains(&member.id) {
+                let of_case = Search {
+                    decision: Some(member.id.clone()),
+                    ..search.clone()
+                };
+                searches.extend(self.spelled_searches(&of_case).await?);
+            }
         }
         Ok(searches)
     }
 
     /// Returns a search for each combination of the names that the ledger may have stored.
-    async fn spelled_searches(&self, search: &Search) -> Result<Vec<Search>, Error> {
+    pub(super) async fn spelled_searches(&self, search: &Search) -> Result<Vec<Search>, Error> {
         let spellings_if_set =
             |name: &Option<String>| name.as_deref().map(spellings).unwrap_or_default();
 
@@ -484,7 +498,7 @@ impl Client {
         Ok(results)
     }
 
-    async fn start_pages(
+    pub(super) async fn start_pages(
         &self,
         mut pages: Vec<NextPage>,
         size: u32,

@@ -13,11 +13,14 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
+use candor_records::action::Observer;
+use candor_records::schema::field;
 use tokio::time::Instant;
 
 use super::conceal::normalize_subject;
 use super::erasure_request::{
     ErasureRequest, decision_target, decision_targets, person_targets, unnamed_targets,
+    with_streamed_forms,
 };
 use super::person::stated_persons;
 use crate::client::Client;
@@ -58,6 +61,8 @@ pub struct ErasureGuard {
 #[derive(Clone, Debug)]
 pub struct WaitingRecord {
     subject: Subject,
+    /// The ID or the key of the session, if a gateway has seen one.
+    session: Option<String>,
     persons: Vec<String>,
     since: Micros,
 }
@@ -76,8 +81,12 @@ impl WaitingRecord {
             .filter_map(|value| value.as_str());
         let persons = stated_persons(&record.record).into_iter().chain(others);
 
+        let session =
+            Observer::from_fields(&record.record).and(field::CONVERSATION.read(&record.record));
+
         Self {
             subject: normalize_subject(&record.subject),
+            session: session.map(str::to_owned),
             persons: persons.map(str::to_owned).collect(),
             since,
         }
@@ -130,6 +139,15 @@ impl ErasureGuard {
         Ok(())
     }
 
+    /// Whether any erasure was requested from this time on, as far as the guard has loaded them.
+    #[doc(hidden)]
+    pub fn has_request_since(&self, time: Micros) -> bool {
+        self.requests
+            .values()
+            .flatten()
+            .any(|request| request.time >= time)
+    }
+
     /// Notes whom a record names. Call it for all records of a batch first, because a later one can
     /// name the person of an earlier one.
     pub fn note_persons(&mut self, record: &WaitingRecord) {
@@ -152,7 +170,13 @@ impl ErasureGuard {
         }
 
         let trail = self.client.trail_or_empty(&record.subject).await?;
-        if trail.hold().is_some() {
+        let session = record.session.as_deref();
+        if trail.hold().is_some()
+            || self
+                .client
+                .is_session_held(&record.subject, session)
+                .await?
+        {
             return Ok(None);
         }
 
@@ -164,7 +188,7 @@ impl ErasureGuard {
         }
 
         let roles = requests.into_iter().flat_map(|request| request.roles);
-        Ok(Some(roles.collect()))
+        Ok(Some(with_streamed_forms(&roles.collect::<Vec<_>>())))
     }
 
     /// Removes the contents with these roles from a record, or all if there are none. That includes
@@ -268,6 +292,10 @@ impl ErasureGuard {
         };
         let mut targets = decision_targets(&record.subject, &self.client);
         targets.extend(unnamed_targets(&record.subject, &self.client));
+        if let Some(session) = &record.session {
+            let session = Subject::Decision(session.clone());
+            targets.extend(decision_targets(&session, &self.client));
+        }
         let requests = targets
             .iter()
             .filter_map(|target| self.requests.get(target));

@@ -13,6 +13,7 @@ use candor_proto::cache_v1::result_service_client::ResultServiceClient;
 use candor_proto::cluster_v1::cluster_service_client::ClusterServiceClient;
 use candor_proto::cluster_v1::key_service_client::KeyServiceClient;
 use candor_proto::record_v1::erasure_service_client::ErasureServiceClient;
+use candor_proto::record_v1::gateway_service_client::GatewayServiceClient;
 use candor_proto::record_v1::read_service_client::ReadServiceClient;
 use candor_proto::record_v1::record_service_client::RecordServiceClient;
 use candor_proto::record_v1::search_service_client::SearchServiceClient;
@@ -236,6 +237,10 @@ impl NodeChannel {
     pub(crate) fn erasure(&self) -> ErasureServiceClient<UnaryChannel> {
         ErasureServiceClient::new(UnaryChannel(self.channel.clone()))
             .max_decoding_message_size(RESPONSE_LEN_MAX)
+    }
+
+    pub(crate) fn gateways(&self) -> GatewayServiceClient<UnaryChannel> {
+        GatewayServiceClient::new(UnaryChannel(self.channel.clone()))
     }
 
     pub(crate) fn reads(&self) -> ReadServiceClient<UnaryChannel> {

@@ -1,11 +1,13 @@
 //! Passes the files to the trusted core, as `candor-audit verify` does. It decides nothing itself.
 
+use std::collections::BTreeMap;
+
 use candor_report::summary::{self, StatedQuestion, Summary};
-use candor_report::{Bundle, Expected, TimelinePage, VerifiedEvidence, is_html};
+use candor_report::{Bundle, EvidenceSet, Expected, TimelinePage, VerifiedEvidence, is_html};
 use candor_verify::anchoring::{AuditOptions, OutsideReport};
 use candor_verify::digest::TaggedDigest;
 use candor_verify::entry::{Entry, Subject};
-use candor_verify::evidence::{EVIDENCE_LEN_MAX, EvidenceFile};
+use candor_verify::evidence::EVIDENCE_LEN_MAX;
 use candor_verify::fingerprint::Fingerprint;
 use candor_verify::ids::Seq;
 use candor_verify::index::{
@@ -57,7 +59,7 @@ pub(crate) fn verify(request: &Request) -> Result<Verified, String> {
 
     if is_html(&text) && TimelinePage::is_in(&text) {
         let file = TimelinePage::evidence(&text).map_err(unreadable)?;
-        return Ok(verify_evidence(file, Some(&text), policy, request));
+        return Ok(verify_evidence(&file.into(), Some(&text), policy, request));
     }
     if is_html(&text) {
         let bundle = Bundle::parse(&text).map_err(unreadable)?;
@@ -68,9 +70,8 @@ pub(crate) fn verify(request: &Request) -> Result<Verified, String> {
             IndexEvidence::parse(text.as_bytes()).map_err(|error| unreadable(error.to_string()))?;
         return verify_completeness(file, policy, request);
     }
-    let file =
-        EvidenceFile::parse(text.as_bytes()).map_err(|error| unreadable(error.to_string()))?;
-    Ok(verify_evidence(file, None, policy, request))
+    let set = EvidenceSet::parse(&text).map_err(unreadable)?;
+    Ok(verify_evidence(&set, None, policy, request))
 }
 
 fn read(bytes: &[u8], len_max: usize) -> Result<String, String> {
@@ -82,7 +83,7 @@ fn read(bytes: &[u8], len_max: usize) -> Result<String, String> {
 
 /// `page` is the timeline page that carried the file, if one did.
 fn verify_evidence(
-    file: EvidenceFile,
+    set: &EvidenceSet,
     page: Option<&str>,
     policy: Policy,
     request: &Request,
@@ -92,9 +93,10 @@ fn verify_evidence(
         tenant: request.tenant.clone(),
         subject: request.subject.as_deref().map(full_subject),
     };
-    let mut verified = VerifiedEvidence::new(&file, &policy, &expected, &AuditOptions::default());
+    let ((file, mut verified), further) =
+        VerifiedEvidence::of_set(set, &policy, &expected, &AuditOptions::default());
     if let Some(page) = page {
-        verified.check_page(page, &file);
+        verified.check_page(page, file);
     }
     if request.require_complete {
         verified.report = verified.report.require_complete();
@@ -103,8 +105,21 @@ fn verify_evidence(
         verified.contents.counts.require_in(&mut verified.report);
     }
 
-    let summary = verified.summary("this evidence", &file.evidence, &request.question());
-    let entries = file.evidence.entries.into_iter();
+    let mut summary = verified.summary("this evidence", &file.evidence, &request.question());
+    for (file, mut other) in further {
+        if request.require_complete {
+            other.report = other.report.require_complete();
+        }
+        let before = summary.outcome;
+        let case = other.summary("this evidence", &file.evidence, &StatedQuestion::default());
+        summary.add_case(&file.evidence.subject, case);
+        if summary.outcome != before {
+            verified = other;
+        }
+    }
+
+    let entries = set.files().flat_map(|file| &file.evidence.entries);
+    let entries = entries.map(|entry| (entry.index, entry.line.clone()));
     Verified {
         policy,
         summary,
@@ -112,8 +127,8 @@ fn verify_evidence(
         outside: verified.outside,
         statements: Vec::new(),
         bundle: None,
-        entries: entries.map(|entry| (entry.index, entry.line)).collect(),
-        timestamps: file.outside.timestamps.len(),
+        entries: entries.collect::<BTreeMap<_, _>>().into_iter().collect(),
+        timestamps: set.files().map(|file| file.outside.timestamps.len()).sum(),
     }
 }
 

@@ -42,7 +42,7 @@ pub fn class_of(error: &Error, f: F, tries: Tries) -> Class {
         // The refusal is a verified entry, so it counts as a response.
         Error::Conflict { .. } | Error::Refused { .. } => Class::Ok,
         // Nothing was sent or, for `Ambiguous`, nothing that appends an entry.
-        Error::Ambiguous { .. } | Error::Config(_) | Error::Field(_) | Error::Key(_) => Class::Fail,
+        Error::Ambiguous { .. } | Error::Config(_) | Error::Field(_) | Error::Key(_) | Error::SeveralCases { .. } => Class::Fail,
         // For a change, the SDK returns `Rejected` only if no earlier attempt is in doubt. For a
         // lookup it returns it regardless, and each attempt may have left an entry.
         Error::Rejected { code, .. } if tries == Tries::One || f.is_change() => {

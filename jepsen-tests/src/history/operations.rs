@@ -26,7 +26,7 @@ pub struct Operation {
 /// The outcome of an operation. When in doubt, it is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// `:fail`. No entry was or will be made: `Ambiguous`, `Config`, `Field`, `Key`, and `Rejected` with a code that says so
+    /// `:fail`. No entry was or will be made: `Ambiguous`, `Config`, `Field`, `Key`, `SeveralCases`, and `Rejected` with a code that says so
     /// in `docs/reference/errors.md`.
     Failed(OpError),
     /// `:ok`. The SDK verified the response. A refusal by the ledger counts too: `Conflict`,

@@ -149,6 +149,12 @@ pub fn is_unique_id(id: &str) -> bool {
     id.len() >= UNIQUE_ID_LEN_MIN
 }
 
+/// Whether strangers may have the same session ID, such as `1` or `default-conversation`.
+pub fn is_shareable_session(id: &str) -> bool {
+    let is_words = |char: char| char.is_lowercase() || !char.is_alphanumeric();
+    !is_unique_id(id.trim()) || id.chars().all(is_words)
+}
+
 /// Returns the ID by which a [`Link`] refers to a record. Logs have no span.
 pub fn record_id(fields: &Object) -> Option<&str> {
     field::SPAN_ID

@@ -13,11 +13,14 @@ pub mod case;
 #[doc(hidden)]
 pub mod copies;
 pub mod digests;
+pub mod evidence_set;
 #[doc(hidden)]
 pub mod expiry;
 mod fields;
 #[cfg(feature = "files")]
 pub mod file;
+#[doc(hidden)]
+pub mod files;
 pub mod findings;
 #[doc(hidden)]
 pub mod intake;
@@ -43,6 +46,8 @@ pub mod persons;
 #[doc(hidden)]
 pub mod phrase;
 pub mod privacy;
+#[doc(hidden)]
+pub mod quotes;
 #[cfg(all(test, feature = "check"))]
 mod reference;
 #[doc(hidden)]

@@ -412,7 +412,7 @@ impl<'b> Selection<'b> {
             .chain(&self.other_cases)
             .filter(|case| match scope.person {
                 Some(_) => self.is_about_the_person(case),
-                None => scope.case.as_deref() == Some(case.id),
+                None => scope.cases().any(|id| id == case.id),
             });
 
         let related: BTreeSet<_> = cases
@@ -484,7 +484,7 @@ impl<'b> Selection<'b> {
     /// Returns whether a case has the scope's id and person.
     fn matches_id_and_person(&self, case: &Case<'_>) -> bool {
         let scope = &self.bundle.scope;
-        scope.case.iter().all(|id| id == case.id)
+        (scope.case.is_none() || scope.cases().any(|id| id == case.id))
             && (scope.person.is_none() || self.is_about_the_person(case))
     }
 }

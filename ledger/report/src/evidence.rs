@@ -6,6 +6,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::evidence::{Evidence, EvidenceFile};
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::{ExpectedEvidence, Outcome, Report, verify_evidence_with_contents};
+use candor_records::evidence_set::EvidenceSet;
 
 use crate::caveats;
 use crate::contents::{CaseContents, ShownContents, StatedTexts};
@@ -53,6 +54,34 @@ impl VerifiedEvidence {
             outside,
             contents,
         }
+    }
+
+    /// Verifies each case of a set. The one with the expected subject comes first, and gets the
+    /// contents of all, so that a requirement on those is judged once.
+    pub fn of_set<'s>(
+        set: &'s EvidenceSet,
+        policy: &Policy,
+        expected: &ExpectedEvidence,
+        options: &AuditOptions,
+    ) -> ((&'s EvidenceFile, Self), Vec<(&'s EvidenceFile, Self)>) {
+        let is_expected =
+            |file: &&EvidenceFile| Some(&file.evidence.subject) == expected.subject.as_ref();
+        let first = set.files().find(is_expected).unwrap_or(set.first());
+        let mut verified = Self::new(first, policy, expected, options);
+
+        let any_subject = ExpectedEvidence {
+            subject: None,
+            ..expected.clone()
+        };
+        let mut further = Vec::new();
+        for file in set.files().filter(|file| !std::ptr::eq(*file, first)) {
+            let mut other = Self::new(file, policy, &any_subject, options);
+            let mut contents = std::mem::take(&mut other.contents);
+            verified.contents.counts += contents.counts;
+            verified.contents.texts.append(&mut contents.texts);
+            further.push((file, other));
+        }
+        ((first, verified), further)
     }
 
     /// Also checks the timeline page that carried the file. People read the page, so genuine

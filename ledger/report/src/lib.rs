@@ -48,11 +48,12 @@ pub use bundle::{
 };
 #[doc(hidden)]
 pub use candor_ledger::verify::verify_evidence_file as verify_evidence;
+#[doc(hidden)]
+pub use candor_records::evidence_set::EvidenceSet;
 pub use cases::{DETAILED_MAX, ModelName};
 pub use coverage::coverage_json;
 #[doc(hidden)]
 pub use ending::{Ending, later_change_warning};
-#[doc(hidden)]
 pub use evidence::VerifiedEvidence;
 #[doc(hidden)]
 pub use expired::{Expired, expired_json};

@@ -25,6 +25,9 @@ const ALL_TIME: RangeInclusive<Micros> = Micros(0)..=Micros::MAX;
 pub struct Scope {
     /// A decision ID.
     pub case: Option<String>,
+    /// The other cases that the requested ID stands for, such as the chat with that session ID.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub further_cases: Vec<String>,
     /// A person's name as recorded.
     pub person: Option<String>,
     /// That person's pseudonym under the tenant key, if there is one.
@@ -72,7 +75,7 @@ impl Scope {
     /// is about [`Scope::GROUPS`].
     pub fn names(&self) -> Vec<Name> {
         let Some(person) = &self.person else {
-            return Vec::from_iter(self.case.as_deref().map(Name::decision));
+            return self.cases().map(Name::decision).collect();
         };
 
         let keyed = self.pseudonym.as_deref().map(Name::person);
@@ -83,6 +86,13 @@ impl Scope {
         names.dedup();
         names.extend(self.aliases.iter().map(|alias| Name::person(alias)));
         names
+    }
+
+    pub(crate) fn cases(&self) -> impl Iterator<Item = &str> {
+        self.case
+            .iter()
+            .chain(&self.further_cases)
+            .map(String::as_str)
     }
 
     /// Returns the kinds of names that the proof of a period lists in full, given the entry that
@@ -153,7 +163,7 @@ impl Scope {
     /// Returns the text that [`Expected::add_subject`] reads as this scope, without its person.
     pub(crate) fn to_subject(&self) -> String {
         let mut terms = Vec::new();
-        if let Some(id) = &self.case {
+        for id in self.cases() {
             terms.push(format!("decision:{}", escape(id)));
         }
         if let Some(model) = self.model_name() {
@@ -206,7 +216,9 @@ impl Scope {
     /// Returns the period, after checking that every condition is one that entries can meet. The
     /// absence of anything else would be trivial.
     pub(crate) fn check(&self) -> Result<RangeInclusive<Micros>, Failure> {
-        let is_valid = self.case.iter().all(|id| Name::decision(id).is_possible())
+        let is_valid = self.cases().all(|id| Name::decision(id).is_possible())
+            && (self.case.is_some() || self.further_cases.is_empty())
+            && self.further_cases.len() < NAMES_MAX_V2
             && self.pseudonym.as_deref().is_none_or(is_keyed)
             && self
                 .model_name()
@@ -280,7 +292,7 @@ impl Expected {
     pub(crate) fn compare(&self, scope: &Scope, is_same_person: bool) -> Option<Finding> {
         let requested = &self.index.names;
         let mut scope_names = scope.names();
-        scope_names.extend(scope.case.as_deref().map(Name::decision));
+        scope_names.extend(scope.cases().map(Name::decision));
         scope_names.extend(scope.model_name());
         let period = self.period.clone().unwrap_or(ALL_TIME);
 

@@ -53,13 +53,13 @@ const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("records/src/review.rs", "10ba7d721527"),
     ("records/src/schema/types.rs", "4fd523833fab"),
     ("records/src/timeline", "ea8c60efcc56"),
-    ("records/src/transcript", "def666f4039d"),
+    ("records/src/transcript", "8a906c1dbd17"),
     ("records/src/view.rs", "33e2f1d93ed7"),
     ("records/src/wire", "d136b10087b5"),
-    ("report/src/cases.rs", "d764b9710c23"),
+    ("report/src/cases.rs", "38217aeeea16"),
     ("report/src/contents/case.rs", "810987aeb0b7"),
     ("report/src/judge.rs", "559279a17065"),
-    ("report/src/page", "bddc6dcea378"),
+    ("report/src/page", "c956ac4bce7e"),
 ];
 
 fn path(relative: &str) -> PathBuf {

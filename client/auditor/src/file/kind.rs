@@ -240,7 +240,9 @@ impl Kind {
             .and_then(|format| format.rsplit_once(".v"));
         let is_output = file.schema_version.is_some() || file.report.is_some();
         let problem = match (format.map(|(name, _)| name), file.receipt, file.note) {
-            (Some("candor.evidence"), ..) => return Ok((Self::Evidence, None)),
+            (Some("candor.evidence" | "candor.evidence-set"), ..) => {
+                return Ok((Self::Evidence, None));
+            }
             (Some("candor.index-evidence"), ..) => return Ok((Self::CompleteAnswer, None)),
             (Some("candor.misbehaviour"), ..) => return Ok((Self::Misbehaviour, None)),
             (_, Some(proof), _) if is_output && is_tlog_proof(&proof) => {

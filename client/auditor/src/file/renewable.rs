@@ -14,7 +14,7 @@ use candor_ledger::verify::{
     ExpectedEvidence, Fault, Finding, Outcome, Report, verify_evidence_file,
 };
 use candor_ledger::witnessed_proof::WitnessedProof;
-use candor_report::{Bundle, Expected, TimelinePage};
+use candor_report::{Bundle, EvidenceSet, Expected, TimelinePage};
 
 use super::kind::Kind;
 use super::{START_LEN, embedded};
@@ -30,6 +30,8 @@ pub enum Renewable {
     CompleteAnswer(Box<IndexEvidence>),
     /// An evidence file of any version, or the one inside a timeline page.
     Evidence(EvidenceFile),
+    /// The evidence of several cases.
+    EvidenceSet(EvidenceSet),
     /// An export's `export.json` and `outside.json`.
     Export(Export, OutsideProofs),
     /// A receipt.
@@ -81,6 +83,7 @@ impl Renewable {
                 .map(|entry| entry.line.clone())
                 .collect(),
             Self::Evidence(file) => lines(&file.evidence),
+            Self::EvidenceSet(set) => set.files().flat_map(|file| lines(&file.evidence)).collect(),
             Self::Export(..) => Vec::new(),
             Self::Receipt(receipt) => vec![String::from_utf8_lossy(&receipt.entry).into_owned()],
             Self::Report(page) => Bundle::parse(page)
@@ -96,6 +99,7 @@ impl Renewable {
     pub fn has_contents(&self) -> bool {
         match self {
             Self::Evidence(file) => !file.contents.is_empty(),
+            Self::EvidenceSet(set) => set.files().any(|file| !file.contents.is_empty()),
             Self::Report(page) => Bundle::parse(page).is_ok_and(|bundle| bundle.has_contents()),
             _ => false,
         }
@@ -123,7 +127,10 @@ impl Renewable {
             Kind::CompleteAnswer => {
                 Self::CompleteAnswer(Box::new(IndexEvidence::parse(text.as_bytes())?))
             }
-            Kind::Evidence => Self::Evidence(EvidenceFile::parse(text.as_bytes())?),
+            Kind::Evidence => match EvidenceSet::parse(text)? {
+                set if set.further().is_empty() => Self::Evidence(set.first().clone()),
+                set => Self::EvidenceSet(set),
+            },
             Kind::Receipt => Self::Receipt(Receipt::parse(text.as_bytes())?),
             Kind::Report => Self::Report(text.to_owned()),
             Kind::Timeline => Self::Evidence(TimelinePage::evidence(text)?),
@@ -159,6 +166,12 @@ impl Renewable {
                 )?
             }
             Self::Evidence(file) => evidence_findings(file, policy, &options)?,
+            Self::EvidenceSet(set) => {
+                let findings = set
+                    .files()
+                    .map(|file| evidence_findings(file, policy, &options));
+                findings.collect::<Result<Vec<_>, _>>()?.concat()
+            }
             Self::Export(..) => {
                 export::check(&export_args(path, policy), on_line)?
                     .report

@@ -23,7 +23,7 @@ impl ExpiredMonths {
         let mut removed = BTreeSet::new();
 
         // The newest entry comes first, so a removal precedes its declaration.
-        let mut page = client.find_records(&search).await?;
+        let mut page = client.find_in_case(&search).await?;
         loop {
             for item in &page.entries {
                 match ExpiryRecord::of(&item.entry) {

@@ -1,12 +1,14 @@
 //! `candor evidence`: writes a file that proves a case or a cached result.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::bail;
 use candor_client::{
-    AuditTrail, Client, ErrorCode, GetOptions, Lookup, Moment, PastOutcome, TenantKey, WaitFor,
+    AuditTrail, Client, ErrorCode, EvidenceSet, GetOptions, Lookup, Moment, PastOutcome, TenantKey,
+    WaitFor,
 };
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
@@ -38,8 +40,8 @@ Examples:
   candor evidence renew evidence.json --out renewed.json")]
 #[command(group = ArgGroup::new("output_forms").args(["contents", "value"]).multiple(true))]
 pub(crate) struct EvidenceArgs {
-    /// Subject of the evidence: a fingerprint or a prefix of at least 8 hex digits,
-    /// `model:<name>/<version>`, `decision:<id>` or `ledger`.
+    /// Subject of the evidence: the ID of a case or a session, a fingerprint or a prefix of at least
+    /// 8 hex digits, `model:<name>/<version>` or `ledger`.
     subject: String,
     // Not a subcommand, because `renew` alone is a valid decision ID.
     /// After the word `renew`: the file or export to renew.
@@ -96,17 +98,13 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
         );
     }
 
-    let (file, disclosed) = if args.contents {
-        (session::block_on(evidence_with_contents(args))?, None)
-    } else {
-        evidence_of_entries(args)?
-    };
-
-    let text = file.render();
+    let (set, disclosed) = session::block_on(gather(args))?;
+    let text = set.render();
     let verdict =
         session::block_on(async { check_as_recipient(&args.connection.client()?, &text) })?;
-    let contents: usize = file.contents.iter().map(|record| record.stored.len()).sum();
-    let evidence = file.evidence;
+    let records = set.files().flat_map(|file| &file.contents);
+    let contents: usize = records.map(|record| record.stored.len()).sum();
+    let evidence = &set.first().evidence;
     let Some(path) = &args.out else {
         write_data(text.as_bytes())?;
         if let Some(disclosed) = disclosed {
@@ -117,11 +115,21 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
 
     write_file(path, text.as_bytes())?;
 
-    let entries = evidence.entries.len();
+    let shown = set.files().flat_map(|file| &file.evidence.entries);
+    let entries = shown
+        .map(|entry| entry.index)
+        .collect::<BTreeSet<_>>()
+        .len();
+    let others: Vec<_> = set
+        .further()
+        .iter()
+        .map(|file| &file.evidence.subject)
+        .collect();
     let size = evidence.size;
     let fields = json!({
         "file": path.display().to_string(),
         "subject": evidence.subject,
+        "other_cases": others,
         "entries": entries,
         "size": size.0,
         "contents": contents,
@@ -130,7 +138,11 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
     output.print(fields, || {
         let path = path.display();
         let noun = if entries == 1 { "entry" } else { "entries" };
-        let wrote = format!("wrote {path}: {entries} {noun} as of size {size}");
+        let cases = match others.len() {
+            0 => String::new(),
+            count => format!(" of {} cases", count + 1),
+        };
+        let wrote = format!("wrote {path}: {entries} {noun}{cases} as of size {size}");
         let wrote = match disclosed {
             Some(disclosed) => format!("{wrote}\n{disclosed}"),
             None if contents > 0 => format!("{wrote}; anyone who has it can read their contents"),
@@ -144,17 +156,52 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
     })
 }
 
-async fn evidence_with_contents(args: &EvidenceArgs) -> anyhow::Result<EvidenceFile> {
+async fn gather(args: &EvidenceArgs) -> anyhow::Result<(EvidenceSet, Option<DisclosedValue>)> {
     let client = args.connection.client()?;
-    let subject = client.subject(&args.subject).await?;
-    let Subject::Fingerprint(fingerprint) = subject else {
-        if args.entry.is_some() {
-            return Err(Usage("`--entry` requires a fingerprint".to_owned()).into());
-        }
-        let subject = subject.to_string();
-        return args.anchors.with_contents(&client, &subject).await;
-    };
+    let (subject, gaps) = client.subject_after_flush(&args.subject).await?;
+    for gap in gaps {
+        eprintln!("warning: the evidence does not cover {gap}");
+    }
 
+    match subject {
+        Subject::Fingerprint(fingerprint) if args.contents => Ok((
+            outputs_evidence(&client, fingerprint, args).await?.into(),
+            None,
+        )),
+        Subject::Fingerprint(fingerprint) => {
+            let (evidence, disclosed) = stored_value_evidence(fingerprint, args).await?;
+            Ok((
+                args.anchors.attach(&client, evidence).await?.into(),
+                disclosed,
+            ))
+        }
+        _ if args.value => {
+            let subject = &args.subject;
+            Err(Usage(format!(
+                "`--value` requires a fingerprint: `{subject}` has no cached value"
+            ))
+            .into())
+        }
+        _ if args.entry.is_some() => {
+            Err(Usage("`--entry` requires a fingerprint".to_owned()).into())
+        }
+        subject => {
+            let trails = trails_to_export(&client, &args.connection, &subject).await?;
+            Ok((
+                args.anchors
+                    .prove_all(&client, trails, args.contents)
+                    .await?,
+                None,
+            ))
+        }
+    }
+}
+
+async fn outputs_evidence(
+    client: &Client,
+    fingerprint: Fingerprint,
+    args: &EvidenceArgs,
+) -> anyhow::Result<EvidenceFile> {
     let options = args.anchors.options()?;
     let anchors = (!args.anchors.no_anchors).then_some(&options);
     let entry = args.entry.map(Seq);
@@ -167,9 +214,10 @@ async fn evidence_with_contents(args: &EvidenceArgs) -> anyhow::Result<EvidenceF
 }
 
 /// Returns evidence without contents, and with the cached value if that was requested.
-fn evidence_of_entries(
+async fn stored_value_evidence(
+    fingerprint: Fingerprint,
     args: &EvidenceArgs,
-) -> anyhow::Result<(EvidenceFile, Option<DisclosedValue>)> {
+) -> anyhow::Result<(Evidence, Option<DisclosedValue>)> {
     let mut settings = args.connection.settings()?;
     // A client without the tenant key receives values as stored, so plaintext cannot reach the
     // evidence file.
@@ -180,33 +228,12 @@ fn evidence_of_entries(
         return Err(Usage(error.to_owned()).into());
     }
 
-    let (evidence, value) = session::block_on(async {
-        let client = args.connection.builder(settings)?.build()?;
-        match client.subject(&args.subject).await? {
-            Subject::Fingerprint(fingerprint) => {
-                fingerprint_evidence(&client, fingerprint, args).await
-            }
-            _ if args.value => Err(Usage(format!(
-                "`--value` requires a fingerprint: `{}` has no cached value",
-                args.subject
-            ))
-            .into()),
-            subject => Ok((
-                subject_evidence(&client, &args.connection, &subject).await?,
-                None,
-            )),
-        }
-    })?;
-
+    let client = args.connection.builder(settings)?.build()?;
+    let (evidence, value) = fingerprint_evidence(&client, fingerprint, args).await?;
     let disclosed = value
         .map(|value| DisclosedValue::new(value, key.as_deref(), args.plain_text.as_deref()))
         .transpose()?;
-
-    let file = session::block_on(async {
-        let client = args.connection.client()?;
-        args.anchors.attach(&client, evidence).await
-    })?;
-    Ok((file, disclosed))
+    Ok((evidence, disclosed))
 }
 
 /// Fetches the evidence for a fingerprint, including the cached value if that was requested.
@@ -227,13 +254,13 @@ async fn fingerprint_evidence(
     Ok((trail.evidence(&[&value.bytes])?, Some(value)))
 }
 
-/// Fetches the evidence for a subject that has no cached value.
-async fn subject_evidence(
+/// Fetches the lifecycles of a subject that has no cached value.
+async fn trails_to_export(
     client: &Client,
     connection: &Connection,
     subject: &Subject,
-) -> anyhow::Result<Evidence> {
-    let trail = match (client.case_trail(subject).await, subject) {
+) -> anyhow::Result<(AuditTrail, Vec<AuditTrail>)> {
+    let (first, further) = match (client.trails_to_export(subject).await, subject) {
         // A decision without records is an unknown subject, but results may be cached for it.
         (Err(error), Subject::Decision(id))
             if error.error_code() == Some(ErrorCode::UnknownFingerprint) =>
@@ -251,11 +278,11 @@ async fn subject_evidence(
                 results.caveat()
             )
         }
-        (trail, _) => trail?,
+        (trails, _) => trails?,
     };
 
-    require_entries(&trail)?;
-    Ok(trail.evidence(&[])?)
+    require_entries(&first)?;
+    Ok((first, further))
 }
 
 /// A cached value as the nodes have it.

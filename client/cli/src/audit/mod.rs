@@ -149,6 +149,13 @@ pub(crate) fn auditlog(args: &AuditlogArgs, output: Output) -> anyhow::Result<Ex
         let client = args.connection.client()?;
         let subject = client.subject(&args.subject).await?;
         let timeline = Timeline::read(&client, &args.connection, &subject, args.as_of).await?;
+        let others = client.cases_of(&subject).await?.others(timeline.subject());
+        if !others.is_empty() {
+            eprintln!(
+                "note: this ID also stands for {}",
+                candor_client::list_cases(&others)
+            );
+        }
         Ok((timeline, client.current_policy()))
     })?;
 

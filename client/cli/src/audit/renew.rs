@@ -1,12 +1,13 @@
 //! `candor evidence renew`.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow};
 use candor_audit::file::Renewable;
-use candor_client::{AnchorOptions, Client, Error};
+use candor_client::{AnchorOptions, Client, Error, EvidenceSet};
 use candor_ledger::escape::escaped;
 use candor_ledger::head::Head;
 use candor_ledger::ids::TreeSize;
@@ -102,6 +103,14 @@ async fn renew(
         Renewable::Evidence(file) => {
             let file = client.renew_evidence_file(file, options).await?;
             file.render().into_bytes()
+        }
+        Renewable::EvidenceSet(old) => {
+            let mut set =
+                EvidenceSet::from(client.renew_evidence_file(old.first(), options).await?);
+            for file in old.further() {
+                set.push(client.renew_evidence_file(file, options).await?);
+            }
+            set.render().into_bytes()
         }
         Renewable::Export(export, outside) => {
             let (Some(copy), Some(out)) = (copy, out) else {
@@ -234,6 +243,19 @@ impl<'a> Scope<'a> {
             },
             Renewable::Receipt(receipt) => Self::under_note(1, &receipt.note().text),
             Renewable::TlogProof(file) => Self::under_note(1, &file.proof.note.text),
+            Renewable::EvidenceSet(set) => {
+                let entries = set.files().flat_map(|file| &file.evidence.entries);
+                Self {
+                    subject: Some(&set.first().evidence.subject),
+                    entries: Some(
+                        entries
+                            .map(|entry| entry.index)
+                            .collect::<BTreeSet<_>>()
+                            .len(),
+                    ),
+                    size: Some(set.first().evidence.size),
+                }
+            }
             Renewable::Report(_) => Self::default(),
         }
     }

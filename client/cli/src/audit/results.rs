@@ -85,7 +85,7 @@ impl Finder<'_> {
             decision: Some(self.decision.to_owned()),
             ..Search::default()
         };
-        let mut page = self.client.find_records(&search).await?;
+        let mut page = self.client.find_in_case(&search).await?;
         loop {
             for recorded in page.entries {
                 self.add_if_matching(recorded.entry);

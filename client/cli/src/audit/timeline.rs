@@ -90,6 +90,10 @@ impl Timeline {
         })
     }
 
+    pub(crate) fn subject(&self) -> &Subject {
+        &self.trail.subject
+    }
+
     /// Reads a subject's own lifecycle, without those of the results cached for it.
     async fn read_own(
         client: &Client,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use candor_audit::{StatedQuestion, VerifiedEvidence};
-use candor_client::{AnchorOptions, Client};
+use candor_client::{AnchorOptions, AuditTrail, Client, EvidenceSet};
 use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::evidence::{Evidence, EvidenceFile};
@@ -74,35 +74,65 @@ impl AnchorArgs {
         Ok(client.anchor_evidence(evidence, &self.options()?).await?)
     }
 
-    /// Returns a subject's evidence with its contents, and with what the flags ask for.
-    pub(crate) async fn with_contents(
+    /// Returns the evidence of a lifecycle, with what the flags ask for.
+    pub(crate) async fn prove(
         &self,
         client: &Client,
-        subject: &str,
+        trail: AuditTrail,
+        with_contents: bool,
     ) -> anyhow::Result<EvidenceFile> {
         let options = self.options()?;
         let anchors = (!self.no_anchors).then_some(&options);
-        Ok(Box::pin(client.evidence_with_contents(subject, anchors)).await?)
+        let file = client.prove_trail(trail, with_contents, anchors).await?;
+        if !with_contents {
+            let lines = file.evidence.entries.iter().map(|entry| &entry.line);
+            ShownEntries::from_lines(lines)
+                .warn_of_later_changes(client)
+                .await;
+        }
+        Ok(file)
+    }
+
+    /// Returns the evidence of all cases that a subject's ID stands for.
+    pub(crate) async fn prove_all(
+        &self,
+        client: &Client,
+        (first, further): (AuditTrail, Vec<AuditTrail>),
+        with_contents: bool,
+    ) -> anyhow::Result<EvidenceSet> {
+        let mut set = EvidenceSet::from(self.prove(client, first, with_contents).await?);
+        for trail in further {
+            set.push(self.prove(client, trail, with_contents).await?);
+        }
+        Ok(set)
     }
 }
 
 /// Runs the recipient's check on the text of an evidence file, under the client's own policy.
 /// Returns its verdict in one line if the file is proved, and otherwise warns with that.
 pub(crate) fn check_as_recipient(client: &Client, text: &str) -> anyhow::Result<Option<String>> {
-    let file =
-        EvidenceFile::parse(text.as_bytes()).context("no verifier could read this evidence")?;
+    let set = EvidenceSet::parse(text).map_err(anyhow::Error::msg);
+    let set = set.context("no verifier could read this evidence")?;
     // Only an auditor's program reads the time stamps that make up for a retired algorithm.
     let policy = client.policy().without_retired_algorithms();
-    let verified = VerifiedEvidence::new(
-        &file,
-        &policy,
-        &ExpectedEvidence::default(),
-        &AuditOptions::default(),
-    );
-    let verdict = verified
-        .summary("this evidence", &file.evidence, &StatedQuestion::default())
-        .for_author();
-    if verified.report.outcome == Outcome::Proved {
+    let expected = ExpectedEvidence::default();
+    let ((file, mut verified), further) =
+        VerifiedEvidence::of_set(&set, &policy, &expected, &AuditOptions::default());
+
+    let question = StatedQuestion::default();
+    let mut summary = verified.summary("this evidence", &file.evidence, &question);
+    for (file, other) in further {
+        let before = summary.outcome;
+        summary.add_case(
+            &file.evidence.subject,
+            other.summary("this evidence", &file.evidence, &question),
+        );
+        if summary.outcome != before {
+            verified = other;
+        }
+    }
+    let verdict = summary.for_author();
+    if summary.outcome == Outcome::Proved {
         return Ok(Some(verdict));
     }
 

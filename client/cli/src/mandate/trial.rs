@@ -99,7 +99,7 @@ async fn recent_cases(client: &Client, model: &Model) -> anyhow::Result<BTreeSet
     };
 
     let mut cases = BTreeSet::new();
-    for found in client.find_records(&search).await?.entries {
+    for found in client.find_in_case(&search).await?.entries {
         if matches!(found.entry.subject, Subject::Decision(_)) && cases.len() < Preview::CASES_MAX {
             cases.insert(found.entry.subject);
         }

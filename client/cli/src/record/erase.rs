@@ -6,11 +6,13 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, bail, ensure};
 use candor_client::{
-    Candidate, CandidateReview, Erasure, ErasurePreview, ErasureStatus, ErasureTarget, Error, Gap,
-    Remaining, RemainingReason,
+    Candidate, CandidateReview, Client, Erasure, ErasurePreview, ErasureStatus, ErasureTarget,
+    Error, Gap, Remaining, RemainingReason,
 };
 use candor_ledger::digest::TaggedDigest;
+use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
+use candor_ledger::fingerprint::Fingerprint;
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -100,7 +102,7 @@ async fn erase(args: &Arguments, output: Output) -> anyhow::Result<Option<Erasur
         // An id that looks like the beginning of a fingerprint must never erase that one's output.
         let text = args.subject.as_deref().unwrap_or_default();
         subject = match candor_records::parse_subject(text) {
-            Ok(subject) => subject,
+            Ok(subject) => as_fingerprint(&client, text, subject).await?,
             Err(_) => client.subject(text).await?,
         };
         ErasureTarget::Subject(&subject, &args.role)
@@ -128,6 +130,21 @@ async fn erase(args: &Arguments, output: Output) -> anyhow::Result<Option<Erasur
             .await,
     )
     .map(Some)
+}
+
+/// A whole fingerprint without its prefix reads as a decision ID too. A case with that ID wins.
+async fn as_fingerprint(client: &Client, text: &str, subject: Subject) -> Result<Subject, Error> {
+    let (Subject::Decision(id), Ok(fingerprint)) = (&subject, Fingerprint::parse(text.trim()))
+    else {
+        return Ok(subject);
+    };
+    let is_cached = client.cases(id).await?.members().is_empty()
+        && client.resolve(&fingerprint.to_hex()).await.is_ok();
+    Ok(if is_cached {
+        Subject::Fingerprint(fingerprint)
+    } else {
+        subject
+    })
 }
 
 fn explain_roles<T>(result: Result<T, Error>) -> anyhow::Result<T> {
@@ -190,6 +207,7 @@ fn candidates_json(candidates: &[Candidate]) -> Value {
             "entries": candidate.entries.iter().map(|seq| seq.0).collect::<Vec<_>>(),
             "reason": candidate.reason.as_str(),
             "description": candidate.description(),
+            "passage": candidate.passage,
         })
     };
     candidates.iter().map(to_json).collect()
@@ -253,6 +271,9 @@ fn push_open_points(text: &mut Lines, gaps: &[Gap], candidates: &[Candidate]) {
     }
     for candidate in candidates {
         text.push(format_args!("candidate  {candidate}"));
+        if let Some(passage) = &candidate.passage {
+            text.push(format_args!("           \"{}\"", escaped(passage)));
+        }
     }
     if let Some(Candidate { entry, .. }) = candidates.first() {
         text.push("Read each candidate with `candor record show CASE --contents`.");

@@ -236,9 +236,10 @@ impl Arguments {
         filter.search = self.search();
         filter.observed_model.clone_from(&self.observed_model);
         filter.before = self.before.map(Seq);
-        filter.id = match &self.api_key_file {
-            Some(path) => Some(IdQuery::api_key(client, &read_api_key(path)?)),
-            None => self.id.as_deref().map(|id| IdQuery::any(client, id)),
+        filter.id = match (&self.api_key_file, &self.id) {
+            (Some(path), _) => Some(IdQuery::api_key(client, &read_api_key(path)?)),
+            (None, Some(id)) => Some(IdQuery::resolve(client, id).await?),
+            (None, None) => None,
         };
 
         // A script's dates must select the same records on every machine.

@@ -77,14 +77,25 @@ pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode>
 
 /// A hold under a wrong ID looks like protection, and gives none.
 async fn require_records(client: &Client, subject: &Subject) -> anyhow::Result<()> {
-    let has_records = match client.case_trail(subject).await {
-        Ok(trail) => !trail.entries.is_empty(),
-        // Any other failure, such as a token that may not read, is a warning of the hold.
-        Err(error) => error.error_code() != Some(ErrorCode::UnknownFingerprint),
+    let has_records = async || match subject {
+        Subject::Decision(id) => client.cases(id).await.map(|set| !set.members().is_empty()),
+        _ => client
+            .auditlog(&subject.to_string())
+            .await
+            .map(|trail| !trail.entries.is_empty()),
     };
+    let mut found = has_records().await;
+    if matches!(found, Ok(false)) {
+        for gap in client.flush_gateways().await? {
+            eprintln!("warning: the search for this ID does not cover {gap}");
+        }
+        found = has_records().await;
+    }
+
+    // Any other failure, such as a token that may not read, is a warning of the hold.
     ensure!(
-        has_records,
-        "nothing was put on hold, because no single case has this ID: look it up with \
+        found.unwrap_or_else(|error| error.error_code() != Some(ErrorCode::UnknownFingerprint)),
+        "nothing was put on hold, because no case or session has this ID: look it up with \
          `candor record find ID`. To hold a case that has no records yet, write `decision:ID`"
     );
     Ok(())
@@ -150,6 +161,8 @@ pub(super) fn print_change(
     let mut fields = recorded_json(&change.recorded);
     if let Some(fields) = fields.as_object_mut() {
         fields.insert("waiting_erasures".to_owned(), waiting.collect());
+        let others = change.cases.iter().map(ToString::to_string);
+        fields.insert("other_cases".to_owned(), others.collect());
     }
 
     output.print(fields, || {
@@ -158,6 +171,9 @@ pub(super) fn print_change(
             "{label:<10} {}",
             change.recorded.entry.subject
         ));
+        for case in &change.cases {
+            text.push(format_args!("{label:<10} {case}"));
+        }
         text.push(recorded_text(&change.recorded));
         for erasure in &change.waiting {
             text.push(format_args!("waiting    {erasure}"));

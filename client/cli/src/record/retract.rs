@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
-use candor_client::{ChangeOptions, Client, RetractionPreview, RetractionTarget, Search};
+use candor_client::{ChangeOptions, Client, Recorded, RetractionPreview, RetractionTarget, Search};
 use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
@@ -46,7 +46,7 @@ pub(crate) struct Arguments {
     /// The records of this case, with its reviews and outcomes. It can be repeated.
     #[arg(long, alias = "decision", group = "target")]
     id: Vec<String>,
-    /// The records of one call of a wrapped model, which `candor record show` names as `run`.
+    /// The decisions that only this call of a wrapped model has made. `candor record show` names it as `run`.
     #[arg(long, group = "target")]
     run: Option<String>,
     /// The one record in this entry. It can be repeated.
@@ -101,11 +101,13 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     for record in preview.entries().into_iter().filter_map(Record::of) {
         *kinds.entry(&record.body.kind).or_default() += 1;
     }
+    let repeated = |(recorded, run): &(Recorded, String)| json!({"entry": recorded.seq().0, "subject": recorded.entry.subject.to_string(), "run": run});
     let fields = json!({
         "dry_run": args.dry_run,
         "retracted": kinds,
         "already_retracted": preview.already_retracted,
         "entries": preview.records.iter().map(|record| record.seq().0).collect::<Vec<_>>(),
+        "repeated": preview.repeated.iter().map(repeated).collect::<Vec<_>>(),
     });
     output.print(fields, || describe(&preview, args.dry_run))?;
     Ok(ExitCode::SUCCESS)
@@ -130,6 +132,9 @@ fn describe(preview: &RetractionPreview, is_dry_run: bool) -> String {
     }
     if count > LISTED_MAX {
         text.push(format_args!("and {} more", count - LISTED_MAX));
+    }
+    if let Some(repeated) = preview.describe_repeated() {
+        text.push(repeated);
     }
     text.into_text()
 }
@@ -184,8 +189,9 @@ impl Arguments {
     async fn retract_target(&self, target: &RetractionTarget) -> anyhow::Result<RetractionPreview> {
         let client = self.connection.client()?;
         let preview = client.preview_retraction(target).await?;
+        let has_effect = preview.records.len() + preview.repeated.len() > 0;
         if !self.dry_run
-            && !preview.records.is_empty()
+            && has_effect
             && let Some(reason) = &self.reason
             && let Some(approver) = &self.approver
         {
@@ -193,14 +199,7 @@ impl Arguments {
                 eprintln!("{}", describe(&preview, true).trim_end());
                 output::confirm("Retract these for good?")?;
             }
-            client
-                .retract_records(
-                    &preview.entries(),
-                    reason,
-                    approver,
-                    ChangeOptions::default(),
-                )
-                .await?;
+            client.retract_previewed(&preview, reason, approver).await?;
         }
         Ok(preview)
     }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use candor_client::find::Reader;
-use candor_client::{Client, ErrorCode, Recorded, Search, Story};
+use candor_client::{CaseMember, Client, ErrorCode, Recorded, Search, Story};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::rules::ID_FIELDS;
@@ -22,7 +22,7 @@ use crate::common::session::{self, Connection};
 
 /// Show a decision's timeline: model, inputs, result, reviews and outcomes.
 ///
-/// The ID may also be that of a call: the caller's `x-request-id`, the gateway's, the provider's,
+/// The ID may also be that of a session, or of a call: the caller's `x-request-id`, the gateway's, the provider's,
 /// the completion's `id`, or a trace ID. Every decision with such a call is shown.
 #[derive(Args)]
 #[command(after_help = "\
@@ -77,13 +77,12 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     let (timelines, matches) = session::block_on(args.read_timelines(output))?;
     let Some(first) = timelines.first() else {
         bail!(
-            "the ledger has no records about `{}`, and no call with that ID; a gateway's calls \
-             arrive about a second after they end",
+            "the ledger has no records about `{}`, and no call with that ID",
             escaped(&args.subject)
         );
     };
 
-    args.write_files(first)?;
+    args.write_files(first, &timelines)?;
 
     let mut text = Lines::default();
     let mut timelines_json = Vec::new();
@@ -144,22 +143,19 @@ impl Arguments {
         };
 
         let client = self.connection.client()?;
-        let mut timelines = Vec::new();
-        if let Some(subject) = &named_subject {
-            timelines.extend(self.read_timeline(&client, subject, output).await?);
-        }
-
         let wants_files = self.evidence.is_some() || self.html.is_some();
-        if is_subject || (wants_files && !timelines.is_empty()) {
-            return Ok((timelines, Matches::default()));
+        let mut subjects = Vec::new();
+        if let Some(subject) = &named_subject {
+            subjects = self.subjects_of(&client, subject, wants_files).await?;
         }
 
-        let falls_back_to_trace = timelines.is_empty();
-        let mut matches = self.find_matches(&client, id, falls_back_to_trace).await?;
-        let is_other = |subject: &Subject| Some(subject) != named_subject.as_ref();
-        matches.subjects.retain(is_other);
-        matches.records.retain(|item| is_other(&item.entry.subject));
-
+        let mut matches = Matches::default();
+        if !is_subject && (!wants_files || subjects.is_empty()) {
+            matches = self.find_matches(&client, id, subjects.is_empty()).await?;
+            let is_other = |subject: &Subject| Some(subject) != named_subject.as_ref();
+            matches.subjects.retain(is_other);
+            matches.records.retain(|item| is_other(&item.entry.subject));
+        }
         if wants_files && (matches.subjects.len() > 1 || matches.more) {
             let subjects = matches.subjects.iter().map(ToString::to_string);
             bail!(
@@ -169,18 +165,50 @@ impl Arguments {
             );
         }
 
-        // A session's ID has led to its case already.
-        let shown = timelines
-            .first()
-            .map(|timeline| timeline.story.trail.subject.clone());
-        for subject in matches
-            .subjects
-            .iter()
-            .filter(|subject| Some(*subject) != shown.as_ref())
-        {
+        // A subject without records may still have a hold, or cached results.
+        if subjects.is_empty() {
+            subjects.extend(named_subject);
+        }
+        for subject in &matches.subjects {
+            if !subjects.contains(subject) {
+                subjects.push(subject.clone());
+            }
+        }
+
+        let mut timelines = Vec::new();
+        for subject in &subjects {
             timelines.extend(self.read_timeline(&client, subject, output).await?);
         }
         Ok((timelines, matches))
+    }
+
+    /// Returns the cases that an ID stands for, up to `--limit`.
+    async fn subjects_of(
+        &self,
+        client: &Client,
+        subject: &Subject,
+        wants_files: bool,
+    ) -> anyhow::Result<Vec<Subject>> {
+        let mut set = client.cases_of(subject).await?;
+        if matches!(subject, Subject::Decision(_)) && (wants_files || set.members().is_empty()) {
+            for gap in client.flush_gateways().await? {
+                eprintln!("warning: this does not cover {gap}");
+            }
+            set = client.cases_of(subject).await?;
+        }
+
+        if self.html.is_some() {
+            set.ensure_single()?;
+        } else if wants_files && !set.members().is_empty() {
+            client.trails_to_export(subject).await?;
+        }
+        let members = set.members().iter().map(CaseMember::subject);
+        let limit = if wants_files {
+            usize::MAX
+        } else {
+            self.limit.into()
+        };
+        Ok(members.take(limit).collect())
     }
 
     /// Finds the records of the calls with this ID, for up to `--limit` subjects.
@@ -265,36 +293,34 @@ impl Arguments {
     }
 
     /// Writes the files of `--evidence` and `--html`.
-    fn write_files(
-        &self,
-        Timeline {
-            story, transcript, ..
-        }: &Timeline,
-    ) -> anyhow::Result<()> {
+    fn write_files(&self, first: &Timeline, all: &[Timeline]) -> anyhow::Result<()> {
         if self.evidence.is_none() && self.html.is_none() {
             return Ok(());
         }
 
-        let mut file = session::block_on(async {
+        let Timeline {
+            story, transcript, ..
+        } = first;
+        let further = all.iter().skip(1).map(|other| other.story.trail.clone());
+        let trails = (story.trail.clone(), further.collect());
+        let set = session::block_on(async {
             let client = self.connection.client()?;
-            let evidence = story.trail.evidence(&[])?;
-            let file = self.anchors.attach(&client, evidence).await?;
-            check_as_recipient(&client, &file.render())?;
-            Ok(file)
+            let set = self.anchors.prove_all(&client, trails, false).await?;
+            check_as_recipient(&client, &set.render())?;
+            Ok(set)
         })?;
 
         if let Some(path) = &self.evidence {
-            write_file(path, file.render().as_bytes())?;
+            write_file(path, set.render().as_bytes())?;
             eprintln!("wrote {}; verify it with `candor verify`", path.display());
         }
 
         if let Some(path) = &self.html {
+            let mut file = set.first().clone();
             if self.contents {
-                let subject = story.trail.subject.to_string();
                 let export = async {
-                    self.anchors
-                        .with_contents(&self.connection.client()?, &subject)
-                        .await
+                    let client = self.connection.client()?;
+                    self.anchors.prove(&client, story.trail.clone(), true).await
                 };
                 match session::block_on(export) {
                     Ok(with_contents) => file = with_contents,

@@ -27,11 +27,12 @@ pub(crate) async fn run(
     replica: &Replica,
     folder: &Path,
     config: &Path,
-    args: ReportArgs,
+    mut args: ReportArgs,
     out: &Path,
     format: Format,
 ) -> anyhow::Result<()> {
     replica.refresh().await?;
+    args.catch_up(replica).await?;
     let sources = Sources {
         client: &replica.client,
         engine: &Engine::new(REPORT_LIMITS)?,

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use candor_client::Client;
+use candor_client::{Client, Error};
 use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
@@ -47,8 +47,8 @@ pub(crate) mod verdict;
 
 use self::case_file::{CaseOutput, CaseWriter, WrittenCases};
 use crate::governance::Judge;
-use crate::replica::Snapshot;
 use crate::replica::filter::{Filter, KeyColumn};
+use crate::replica::{Replica, Snapshot};
 use crate::sql::saved::{SavedQuery, time_bound};
 use crate::sql::{Engine, Scope, Tables, seq_condition};
 use annex::Annexes;
@@ -116,6 +116,9 @@ pub(crate) struct CaseFilter {
     pub(crate) category: Option<String>,
     #[arg(skip)]
     resolved: OnceLock<Person>,
+    /// The other cases that the ID stands for, and the query that selects them too.
+    #[arg(skip)]
+    further: Option<(Vec<String>, String)>,
 }
 
 /// The scope and options of a report.
@@ -155,6 +158,9 @@ pub(crate) struct ReportArgs {
     /// For tests: write a case file, with parts of so many entries.
     #[arg(long, hide = true)]
     part_entries: Option<usize>,
+    /// The gateways whose calls may be missing.
+    #[arg(skip)]
+    gaps: Vec<candor_client::Gap>,
 }
 
 /// A part of a report that tells something about other people, other cases or the operator.
@@ -205,7 +211,7 @@ impl CaseFilter {
     }
 
     /// Returns a query for the IDs of the selected cases, and its parameters.
-    pub(crate) fn query(&self) -> anyhow::Result<(&'static str, Vec<(String, String)>)> {
+    pub(crate) fn query(&self) -> anyhow::Result<(&str, Vec<(String, String)>)> {
         let scope = self.report_scope();
         let params = [
             ("case", &self.case),
@@ -224,6 +230,12 @@ impl CaseFilter {
         for (_, value) in params.iter_mut().filter(|(name, _)| name == "person") {
             *value = self.person().map(Person::parameter).unwrap_or_default();
         }
+        if let Some((cases, sql)) = &self.further {
+            let named = cases.iter().enumerate();
+            params.extend(named.map(|(number, id)| (format!("case{number}"), id.clone())));
+            return Ok((sql, params));
+        }
+
         let sql = if scope.is_period() {
             PERIOD_CASES_SQL
         } else {
@@ -245,21 +257,44 @@ impl CaseFilter {
             ensure!(!is_empty, "`--{flag}` is empty");
         }
 
-        // The ID of a session or a turn leads to its case. For any other, the search says what is wrong.
-        if let Some(id) = &mut self.case
-            && let Ok(trail) = client
-                .case_trail(&Subject::Decision(id.trim().to_owned()))
-                .await
-            && let Subject::Decision(case) = trail.subject
-        {
-            *id = case;
-        }
+        self.resolve_case(client).await?;
 
         if let Some(zone) = settings.organisation().zone() {
             issuer::localise_period(&mut self.since, &mut self.until, &zone);
         }
         self.check_period()?;
         self.resolve(client).await
+    }
+
+    /// Replaces a typed ID with the cases that it stands for.
+    async fn resolve_case(&mut self, client: &Client) -> anyhow::Result<()> {
+        let Some(id) = &mut self.case else {
+            return Ok(());
+        };
+        let trails = match client
+            .trails_to_export(&Subject::Decision(id.trim().to_owned()))
+            .await
+        {
+            Ok((first, further)) => std::iter::once(first).chain(further),
+            Err(error @ Error::SeveralCases { .. }) => return Err(error.into()),
+            // The search says what is wrong.
+            Err(_) => return Ok(()),
+        };
+
+        let mut cases = trails.filter_map(|trail| match trail.subject {
+            Subject::Decision(id) => Some(id),
+            _ => None,
+        });
+        *id = cases.next().unwrap_or_default();
+        let further: Vec<_> = cases.collect();
+        if !further.is_empty() {
+            let names: Vec<_> = (0..further.len())
+                .map(|number| format!("$case{number}"))
+                .collect();
+            let condition = format!("decision IN ($case, {})", names.join(", "));
+            self.further = Some((further, CASES.sql.replace("decision = $case", &condition)));
+        }
+        Ok(())
     }
 
     /// Returns the tables of a report. Those of a period read only the files that have its cases.
@@ -336,6 +371,7 @@ impl CaseFilter {
 
         let mut scope = candor_report::Scope::default();
         scope.case = text(&self.case);
+        scope.further_cases = self.further.clone().unwrap_or_default().0;
         scope.since = text(&self.since);
         scope.until = text(&self.until);
         let name = |value| text(value).map(|text| names::name(&text));
@@ -350,6 +386,15 @@ impl CaseFilter {
 }
 
 impl ReportArgs {
+    /// Brings into the replica the calls of a case or a person that gateways have just answered.
+    pub(crate) async fn catch_up(&mut self, replica: &Replica) -> anyhow::Result<()> {
+        if self.filter.case.is_some() || self.filter.person.is_some() {
+            self.gaps = replica.client.flush_gateways().await?;
+            replica.refresh().await?;
+        }
+        Ok(())
+    }
+
     /// Makes the report, and verifies it before anybody can send it.
     /// Without an `output`, a period that is too large for one page has no proof of completeness.
     pub(crate) async fn report(
@@ -384,6 +429,11 @@ impl ReportArgs {
 
         let mut warnings = warnings(&bundle, &outline);
         warnings.append(&mut review.warnings);
+        warnings.extend(
+            self.gaps
+                .iter()
+                .map(|gap| format!("the report does not cover {gap}")),
+        );
         let annexes = Annexes {
             tables: &tables,
             judge: &judge,

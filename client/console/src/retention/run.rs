@@ -93,7 +93,7 @@ impl Rules {
             replica,
             client,
             approver,
-            last_entry: Seq(0),
+            last_entry: client.extend_holds().await?.unwrap_or_default(),
             outcome: EraseOutcome::default(),
         };
 

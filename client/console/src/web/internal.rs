@@ -5,7 +5,7 @@ use candor_ledger::expiry;
 use candor_ledger::rules::{roles, settings};
 use candor_records::view::Record;
 
-const KINDS: [&str; 16] = [
+const KINDS: [&str; 17] = [
     expiry::CONFIRMATION_KIND,
     expiry::DECLARATION_KIND,
     expiry::LIST_KIND,
@@ -14,6 +14,7 @@ const KINDS: [&str; 16] = [
     settings::KIND,
     tenant::KIND,
     "candor.cache_link",
+    "candor.run",
     "console_task",
     "content_search",
     "erasure",

@@ -106,6 +106,7 @@ pub(super) async fn report(
     time_bound("since", filter.since.as_deref().unwrap_or_default()).in_field("since")?;
     filter.check_period().in_field("until")?;
 
+    args.catch_up(&console.replica).await?;
     if shows_verdict {
         return report_job::start(console, user, args).await;
     }

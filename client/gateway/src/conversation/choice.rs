@@ -46,6 +46,8 @@ pub(super) struct Choice {
     pub(super) is_missing: bool,
     /// True if the call that started a background response has its result already.
     pub(super) has_result: bool,
+    /// True if an earlier call of its session is recorded.
+    pub(super) continues_session: bool,
 }
 
 /// The turn that a call continues.
@@ -176,6 +178,7 @@ impl Clues {
         }
 
         let mut names: Vec<_> = ids.into_iter().cloned().map(Name::Id).collect();
+        names.extend(self.earlier_cases.iter().cloned().map(Name::Case));
         if self.source == CaseSource::Trace {
             names.push(Name::Trace(self.own_case.clone()));
         }
@@ -286,7 +289,7 @@ impl Chooser<'_> {
 
     fn former_maker(&self) -> ClueMaker<'_> {
         ClueMaker {
-            client: self.maker.client,
+            secret: self.maker.secret,
             caller: self.clues.former.caller.clone(),
         }
     }
@@ -381,6 +384,13 @@ impl Chooser<'_> {
             self.has_same_person(call) || (self.call.persons.is_empty() && call.case == former_case)
         });
         choice.case = only_case(&session).map(|call| call.case.clone());
+        choice.continues_session = choice.case.is_some();
+        if session.is_empty() {
+            let mut earlier = self.clues.earlier_cases.iter();
+            choice.case = earlier
+                .find(|case| !self.index.get(&Name::Case((*case).clone())).is_empty())
+                .cloned();
+        }
 
         let mut named = session.iter().filter(|call| !call.persons.is_empty());
         if let Some(first) = named.next()

@@ -1,7 +1,7 @@
 //! What a call says about its conversation, as keyed digests. The types are part of the journal's
 //! format, and [`TurnMarks`] of the ledger's.
 
-use candor_client::Client;
+use candor_client::{Client, LinkSecret};
 use candor_records::action::is_unique_id;
 use candor_records::turn::{MARK_DIGITS, TurnMarks};
 use serde::{Deserialize, Serialize};
@@ -23,6 +23,12 @@ pub(crate) struct Clues {
     pub(crate) source: CaseSource,
     /// The case that the call is in unless it joins another.
     pub(crate) own_case: String,
+    /// The cases that its session has under the earlier tenant keys, if it began then.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) earlier_cases: Vec<String>,
+    /// The keys of the uploaded files that the request refers to.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) files: Vec<String>,
     /// The mark of the request's history, if it has one.
     pub(crate) context: Option<String>,
     /// The latest answers in that history, newest first.
@@ -88,14 +94,18 @@ pub(crate) struct ToolClue {
 
 /// Makes one caller's keys and marks, which match no other caller's.
 pub(crate) struct ClueMaker<'a> {
-    pub(super) client: &'a Client,
+    pub(super) secret: LinkSecret<'a>,
     pub(super) caller: String,
 }
 
 impl<'a> ClueMaker<'a> {
     pub(crate) fn new(client: &'a Client, caller: &CallerKey) -> Self {
-        let caller = client.link_digest(&[b"caller", caller]);
-        Self { client, caller }
+        Self::under(client.link_secret(), caller)
+    }
+
+    pub(crate) fn under(secret: LinkSecret<'a>, caller: &CallerKey) -> Self {
+        let caller = secret.digest(&[b"caller", caller]);
+        Self { secret, caller }
     }
 
     pub(crate) fn clues(&self, history: &History) -> Clues {
@@ -153,7 +163,7 @@ impl<'a> ClueMaker<'a> {
     /// Returns the case of a session. `scope` tells apart the sessions that have the same ID.
     pub(crate) fn session_case(&self, session_key: &str, scope: &str) -> String {
         let parts = [self.caller.as_str(), session_key, scope].map(str::as_bytes);
-        format!("{:.32}", self.client.link_digest(&parts))
+        format!("{:.32}", self.secret.digest(&parts))
     }
 
     /// Returns the span ID of a tool call, which every gateway derives alike.
@@ -172,8 +182,8 @@ impl<'a> ClueMaker<'a> {
 
     pub(crate) fn mark(&self, value: &[u8]) -> String {
         let digest = self
-            .client
-            .link_digest(&[b"mark", self.caller.as_bytes(), value]);
+            .secret
+            .digest(&[b"mark", self.caller.as_bytes(), value]);
         format!("{digest:.MARK_DIGITS$}")
     }
 
@@ -222,6 +232,6 @@ impl<'a> ClueMaker<'a> {
     }
 
     fn key(&self, value: &[u8]) -> String {
-        self.client.link_key(&[self.caller.as_bytes(), value])
+        self.secret.key(&[self.caller.as_bytes(), value])
     }
 }

@@ -9,8 +9,10 @@ use candor_journal::{JournaledRecord, Resolver, Unresolved};
 use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
 use candor_records::action::is_unique_id;
+use candor_records::files::FILE;
 use candor_records::persons;
 use candor_records::schema::{CaptureMethod, RecordKind, field};
+use candor_records::transcript::role;
 use candor_records::turn::{BRANCH, TurnId, branch_key};
 use futures::future::BoxFuture;
 use serde::de::DeserializeOwned;
@@ -122,7 +124,7 @@ impl Linker {
         call.summary.persons = pseudonyms(&call.fields, &self.client);
         let client = self.client.clone();
         let maker = ClueMaker {
-            client: &client,
+            secret: client.link_secret(),
             caller: call.clues.caller.clone(),
         };
         let mut choice = self.choose(&call, &maker).await?;
@@ -167,9 +169,11 @@ impl Linker {
         let journaled = std::mem::take(&mut batch.records);
         if !is_dropped {
             // The link goes first: after a crash, a call that the ledger has is not linked again.
-            batch
-                .records
-                .extend(choice.branch.map(|key| call.branch_record(&key, &maker)));
+            if let Some(key) = &choice.branch {
+                let span = maker.mark(format!("{BRANCH} {}", call.summary.span_id).as_bytes());
+                batch.records.push(call.link_record(BRANCH, key, &span));
+            }
+            batch.records.extend(self.file_links(&call, &maker).await?);
             kept.insert(call.position, call.finish(&client));
         }
 
@@ -177,6 +181,9 @@ impl Linker {
             if let Some((subject, fields)) = kept.remove(&position) {
                 record.subject = subject;
                 record.set_fields(fields);
+                if choice.continues_session {
+                    record.remove_content(role::SESSION);
+                }
                 batch.records.push(record);
             }
         }
@@ -209,6 +216,38 @@ impl Linker {
             choice.branch = previous.map(|previous| branch_key(&previous.call.span_id));
         }
         Ok(choice)
+    }
+
+    /// Returns a link to each file that no earlier call of this case and person has referred to.
+    async fn file_links(
+        &mut self,
+        call: &Draft<Clues>,
+        maker: &ClueMaker<'_>,
+    ) -> Result<Vec<JournaledRecord>, Error> {
+        let own = &call.summary;
+        let span = |key| {
+            let identity = json!([FILE, key, own.case, own.persons]);
+            maker.mark(identity.to_string().as_bytes())
+        };
+        let spans: Vec<_> = call.clues.files.iter().map(span).collect();
+        self.index
+            .fetch(spans.iter().cloned().map(Name::Id))
+            .await?;
+
+        let mut links = Vec::new();
+        for (key, span) in call.clues.files.iter().zip(spans) {
+            // A link of this very call that is not in the ledger is from a failed attempt.
+            let is_sent = |link: &Arc<Summary>| {
+                link.is_recorded || link.parent_span_id.as_ref() != Some(&own.span_id)
+            };
+            if !self.index.get(&Name::Id(span.clone())).iter().any(is_sent) {
+                let link = call.link_record(FILE, key, &span);
+                let summary = Summary::new(own.case.clone(), &link.kind, Vec::new(), link.fields());
+                self.index.insert(summary);
+                links.push(link);
+            }
+        }
+        Ok(links)
     }
 
     /// Checks that a tool call has no record yet. Retries and later turns repeat its result.
@@ -376,17 +415,17 @@ impl<C: DeserializeOwned> Draft<C> {
 }
 
 impl Draft<Clues> {
-    /// Builds the step that links the call to the answer with this key.
-    fn branch_record(&self, key: &str, maker: &ClueMaker<'_>) -> JournaledRecord {
+    /// Builds the step that links the call to the answer or the file with this key.
+    fn link_record(&self, operation: &str, key: &str, span: &str) -> JournaledRecord {
         let call = &self.summary;
         let fields = non_null_fields(record_fields! {
             CALL_ID: key,
             CAPTURE: CaptureMethod::Gateway.name(),
             OCCURRED: self.fields.get(field::OCCURRED.name()),
-            OPERATION: BRANCH,
+            OPERATION: operation,
             PARENT_SPAN_ID: call.span_id,
             PERSON: self.fields.get(field::PERSON.name()),
-            SPAN_ID: maker.mark(format!("{BRANCH} {}", call.span_id).as_bytes()),
+            SPAN_ID: span,
         });
         JournaledRecord::new(
             subject_text(call.case.clone()),

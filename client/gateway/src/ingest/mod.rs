@@ -82,6 +82,7 @@ async fn ingest_otlp(
     encoding: Encoding,
 ) -> Result<Vec<u8>, ApiError> {
     let context = ConversionContext {
+        ancestry: &gateway.ancestry,
         ignored: &gateway.metrics.ignored,
         prices: &gateway.config.prices,
         store_content: gateway.config.store_ingested_content,

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use axum::http::{Method, StatusCode};
 use candor_client::{Client, Error, NewRecord, Recorded};
 use candor_ledger::entry::CONTENTS_MAX;
+use candor_ledger::entry::{Body, Entry};
 use candor_records::names::display_subject;
 use candor_records::privacy::ERASABLE_FIELDS_ROLE;
+use candor_records::schema::RecordKind;
 use candor_records::{Violation, warnings};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use schemars::JsonSchema;
@@ -190,6 +192,9 @@ async fn add(call: ApiCall, request: AddRequest) -> Result<AddResponse, Problem>
         if request.wait || request.evidence || !write::may_journal(&call, &records) {
             let recorded = all_recorded(write::to_ledger(&call, records).await?)?;
             warnings.extend(call.client.check_outcomes(&recorded).await);
+            for hold in recorded.iter().filter(|item| is_hold(&item.entry)) {
+                warnings.extend(call.client.finish_hold(hold.clone()).await.warnings);
+            }
             let added = describe_added(&call, &recorded, request.evidence).await?;
             (AddStatus::Recorded, added)
         } else {
@@ -393,4 +398,8 @@ async fn describe_added(
         evidence: files.next(),
     });
     Ok(added.collect())
+}
+
+fn is_hold(entry: &Entry) -> bool {
+    matches!(&entry.body, Body::RecordAdd(add) if add.kind == RecordKind::Hold)
 }

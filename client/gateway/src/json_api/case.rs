@@ -6,7 +6,9 @@ use std::time::Duration;
 use axum::http::Method;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use candor_client::{AnchorOptions, AuditTrail, Client, Error, ErrorCode};
+use candor_client::{
+    AnchorOptions, AuditTrail, CaseMember, CaseSet, Client, Error, ErrorCode, EvidenceSet, Search,
+};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
@@ -17,7 +19,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::call::ApiCall;
-use super::evidence;
 use super::operation::{ApiOperation, Declaration, NoParameters, ResponseBody};
 use super::problem::{Code, Problem};
 use super::record::{KEY_ROLE, Record};
@@ -44,7 +45,7 @@ pub(super) fn show_operation() -> ApiOperation {
         example: "",
         takes_key: false,
         statuses: &[(200, "The case.")],
-        problems: &[Code::NotFound, Code::CaseTooLarge],
+        problems: &[Code::NotFound, Code::CaseTooLarge, Code::SeveralCases],
     };
     declaration.handled_by(show)
 }
@@ -56,11 +57,17 @@ pub(super) fn evidence_operation() -> ApiOperation {
         path: "/cases/{subject}/evidence",
         summary: "Get the evidence of a case",
         description: "Returns a file that proves the case's entries, at most 10,000, to anyone with \
-            the trust policy. Needs the right `read`, `audit` or `entries`.",
+            the trust policy. If the ID stands for several cases of one person, the file has them all. \
+            Needs the right `read`, `audit` or `entries`.",
         example: "",
         takes_key: false,
         statuses: &[(200, "The evidence file. Save its bytes unchanged.")],
-        problems: &[Code::NotFound, Code::CaseTooLarge, Code::NotWitnessed],
+        problems: &[
+            Code::NotFound,
+            Code::CaseTooLarge,
+            Code::NotWitnessed,
+            Code::SeveralCases,
+        ],
     };
     declaration.handled_by(get_evidence)
 }
@@ -86,6 +93,8 @@ pub(super) fn read_content_operation() -> ApiOperation {
 struct Case {
     /// `decision:ID` or `model:NAME/VERSION`.
     subject: String,
+    /// The other cases that the ID stands for, such as the chat with this session ID.
+    other_cases: Vec<String>,
     /// Whether a legal hold protects its contents.
     on_hold: bool,
     /// What was decided, how it ended, and what is due.
@@ -152,7 +161,8 @@ impl CaseQuery {
 
 async fn show(call: ApiCall, query: CaseQuery) -> Result<Case, Problem> {
     let subject = call.subject()?;
-    check_size(&call.client, &subject).await?;
+    let set = call.client.cases_of(&subject).await?;
+    check_size(&call.client, &subject, &set).await?;
     let story = call
         .client
         .story(&subject, false)
@@ -186,6 +196,7 @@ async fn show(call: ApiCall, query: CaseQuery) -> Result<Case, Problem> {
 
     Ok(Case {
         subject: story.trail.subject.to_string(),
+        other_cases: set.others(&story.trail.subject),
         on_hold: story.trail.hold().is_some(),
         summary: CaseSummary::new(&story.case(), &story.approvals()),
         judgement: story.judge(&query.approvers()).to_json(),
@@ -262,42 +273,42 @@ async fn get_evidence(call: ApiCall, query: EvidenceQuery) -> Result<Evidence, P
 
     let client = &call.client;
     let subject = call.subject()?;
-    check_size(client, &subject).await?;
 
-    let mut trail = client
-        .case_trail(&subject)
-        .await
-        .map_err(|error| unknown_case(&subject, error))?;
-
-    // The caller has probably just seen the newest entry, and expects it in the file.
-    if let Some(newest) = trail.entries.last()
-        && newest.path.is_none()
+    // The response is the file itself, and has no room for a warning.
+    if let Some(gap) = client.flush_gateways().await?.first()
+        && client.cases_of(&subject).await?.members().is_empty()
     {
-        client.receipt(newest.entry.seq).await?;
-        trail = client.auditlog(&trail.subject.to_string()).await?;
+        let detail = format!("the ledger has no records about `{subject}`, apart from {gap}");
+        return Err(Problem::new(Code::NotFound, detail));
     }
+    check_size(client, &subject, &client.cases_of(&subject).await?).await?;
 
-    evidence::prove_case(client, &trail, &options)
-        .await
-        .map(Evidence)
+    let trails = client.trails_to_export(&subject).await;
+    let (first, further) = trails.map_err(|error| unknown_case(&subject, error))?;
+    let mut set = EvidenceSet::from(client.prove_trail(first, false, Some(&options)).await?);
+    for trail in further {
+        set.push(client.prove_trail(trail, false, Some(&options)).await?);
+    }
+    Ok(Evidence(set.render()))
 }
 
 /// Refuses a large case before it is fetched, by the ordinal of its newest record.
-async fn check_size(client: &Client, subject: &Subject) -> Result<(), Problem> {
-    let mut search = client.follow_case(search_for(subject)).await?;
-    if matches!(subject, Subject::Model(_)) {
-        search.kind = Some(RecordKind::Model.to_string());
+async fn check_size(client: &Client, subject: &Subject, set: &CaseSet) -> Result<(), Problem> {
+    let mut subjects: Vec<_> = set.members().iter().map(CaseMember::subject).collect();
+    if !matches!(subject, Subject::Decision(_)) {
+        subjects.push(subject.clone());
     }
 
-    let newest = client
-        .find_before(&search, None, SIZE_CHECK_RECORDS)
-        .await?;
-    let followed = search.decision.map(Subject::Decision);
-    let subject = followed.as_ref().unwrap_or(subject);
+    let search = |subject: &Subject| Search {
+        kind: matches!(subject, Subject::Model(_)).then(|| RecordKind::Model.to_string()),
+        ..search_for(subject)
+    };
+    let searches = subjects.iter().map(search).collect();
+    let newest = client.find_newest(searches, SIZE_CHECK_RECORDS).await?;
     let is_too_large = newest
-        .entries
         .iter()
-        .any(|record| record.entry.subject == *subject && record.entry.n > MAX_ENTRIES);
+        .flatten()
+        .any(|record| subjects.contains(&record.entry.subject) && record.entry.n > MAX_ENTRIES);
     if is_too_large {
         let detail = format!(
             "`{subject}` has more than {MAX_ENTRIES} entries: list its records in pages, or use \

@@ -54,7 +54,12 @@ pub(super) fn case_operation() -> ApiOperation {
         example: r#"{"reason": "gdpr-17", "approver": "dpo"}"#,
         takes_key: false,
         statuses: ERASURE_STATUSES,
-        problems: &[Code::NotFound, Code::LegalHold, Code::NeedsReview],
+        problems: &[
+            Code::NotFound,
+            Code::LegalHold,
+            Code::NeedsReview,
+            Code::SeveralCases,
+        ],
     };
     declaration.handled_by(erase_case)
 }
@@ -105,6 +110,8 @@ enum HoldAction {
 #[derive(JsonSchema, Serialize)]
 struct HoldResponse {
     record: Record,
+    /// The other cases for which it was repeated, such as the chat with this session ID.
+    other_cases: Vec<String>,
     /// Likely mistakes, such as a hold on an ID without records.
     warnings: Vec<String>,
     /// After a lift, up to 1,000 erasures that the hold has blocked. Request them again.
@@ -131,6 +138,7 @@ async fn change_hold(call: ApiCall, request: HoldRequest) -> Result<HoldResponse
     Ok(HoldResponse {
         record: Record::from_recorded(&change.recorded).ok_or_else(Problem::internal)?,
         waiting_erasures: waiting.map(ToString::to_string).collect(),
+        other_cases: change.cases.iter().map(ToString::to_string).collect(),
         warnings: change.warnings,
     })
 }

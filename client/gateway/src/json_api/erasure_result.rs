@@ -61,8 +61,11 @@ struct Candidate {
     subject: String,
     /// All of their entries.
     entries: Vec<u64>,
-    /// `same_case`, `branch`, `same_session`, `same_trace`, `quotation`, `unreadable` or `listed_before`.
+    /// `same_case`, `branch`, `same_session`, `same_trace`, `quotation`, `file`, `recording`, `unreadable` or `listed_before`.
     reason: &'static str,
+    /// For a quotation or a recording, the start of the person's words in it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    passage: Option<String>,
     /// The details, for people.
     description: String,
 }
@@ -126,6 +129,7 @@ fn list_candidates(candidates: &[candor_client::Candidate]) -> Vec<Candidate> {
         subject: candidate.subject.to_string(),
         entries: candidate.entries.iter().map(|seq| seq.0).collect(),
         reason: candidate.reason.as_str(),
+        passage: candidate.passage.clone(),
         description: candidate.description(),
     });
     items.take(MAX_ITEMS).collect()

@@ -1,7 +1,7 @@
 //! Builds evidence files, which anyone can verify offline with a trust policy.
 
-use candor_client::{AnchorOptions, AuditTrail, Client, Recorded};
-use candor_ledger::evidence::{Claim, Evidence, EvidenceBuilder, EvidenceError};
+use candor_client::{AnchorOptions, Client, Recorded};
+use candor_ledger::evidence::{Claim, EvidenceBuilder};
 
 use super::problem::{Code, Problem};
 
@@ -36,24 +36,11 @@ pub(super) async fn prove_record(client: &Client, recorded: &Recorded) -> Result
         );
     }
 
-    anchor_and_render(client, builder.finish(), &AnchorOptions::default()).await
-}
-
-/// Proves the sealed entries of a case.
-pub(super) async fn prove_case(
-    client: &Client,
-    trail: &AuditTrail,
-    options: &AnchorOptions,
-) -> Result<String, Problem> {
-    anchor_and_render(client, trail.evidence(&[]), options).await
-}
-
-async fn anchor_and_render(
-    client: &Client,
-    evidence: Result<Evidence, EvidenceError>,
-    options: &AnchorOptions,
-) -> Result<String, Problem> {
-    let evidence = evidence
+    let evidence = builder
+        .finish()
         .map_err(|error| Problem::new(Code::Unavailable, format!("no evidence yet: {error}")))?;
-    Ok(client.anchor_evidence(evidence, options).await?.render())
+    Ok(client
+        .anchor_evidence(evidence, &AnchorOptions::default())
+        .await?
+        .render())
 }

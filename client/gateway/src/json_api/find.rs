@@ -113,7 +113,7 @@ async fn find(call: ApiCall, query: Query) -> Result<RecordPage, Problem> {
 
 /// Returns the matches of one page, and the position before which the next one begins.
 async fn search(client: &Client, query: &Query) -> Result<(Vec<Recorded>, Option<Seq>), Error> {
-    let search = client.follow_case(query.search()).await?;
+    let search = query.search();
     let mut matches = Vec::new();
     let is_blank = |person: &String| candor_records::names::normalise(person).is_empty();
     if search.person.as_ref().is_some_and(is_blank) {
@@ -123,7 +123,7 @@ async fn search(client: &Client, query: &Query) -> Result<(Vec<Recorded>, Option
     let start = query.cursor.as_ref().map(|Cursor(seq)| *seq);
     if let Some(RawName(id)) = &query.id {
         let mut filter = RecordFilter::default();
-        filter.id = Some(IdQuery::any(client, id));
+        filter.id = Some(IdQuery::resolve(client, id).await?);
         filter.search = search;
         filter.from = query.from.as_ref().map(|Time(from)| *from);
         filter.to = query.to.as_ref().map(|Time(to)| *to);

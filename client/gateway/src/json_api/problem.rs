@@ -41,6 +41,7 @@ pub(super) enum Code {
     PersonalData,
     QuotaExceeded,
     RateLimit,
+    SeveralCases,
     TenantKey,
     TooLarge,
     Unauthenticated,
@@ -64,6 +65,7 @@ impl Code {
             Self::LegalHold => (409, "A legal hold protects contents"),
             Self::NeedsReview => (409, "The erasure has left records that need a review"),
             Self::NotWitnessed => (409, "Witnesses have not cosigned the entries yet"),
+            Self::SeveralCases => (409, "The ID stands for cases of different people"),
             Self::TenantKey => (409, "The gateway lacks a key of the tenant"),
             Self::Erased => (410, "The content was erased"),
             Self::TooLarge => (413, "The request is too large"),
@@ -199,6 +201,7 @@ impl From<Error> for Problem {
             Error::Key(_) | Error::NotOpened { .. } => {
                 return Self::new(Code::TenantKey, error.to_string());
             }
+            Error::SeveralCases { .. } => return Self::new(Code::SeveralCases, error.to_string()),
             Error::NotWitnessed { .. } => return Self::new(Code::NotWitnessed, error.to_string()),
             Error::OutcomeUnknown { .. } => (
                 Code::OutcomeUnknown,

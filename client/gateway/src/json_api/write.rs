@@ -211,7 +211,7 @@ async fn find_earlier(
         .map(ToString::to_string)
         .collect();
 
-    let page = call.reader().find_records(&search).await?;
+    let page = call.reader().find_in_case(&search).await?;
     let earlier = page.entries.into_iter().find(|item| {
         let id = field(&item.entry, SOURCE_ID);
         let writers = [Some(&*item.entry.actor), field(&item.entry, CALLER)];

@@ -1,10 +1,13 @@
 //! Parses a request to find its model, its tool results and whether it is cacheable.
 
+use std::collections::BTreeSet;
+
 use axum::http::{HeaderMap, header};
 use bytes::Bytes;
 use candor_client::confirm::Layout;
 use candor_client::{FieldsWithParameters, forms};
 use candor_ledger::fingerprint::FieldError;
+use candor_records::files;
 use candor_records::wire::multipart;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
@@ -36,6 +39,8 @@ pub(crate) struct ParsedRequest {
     /// The session or conversation that the client names, as it was sent.
     pub(crate) session: Option<String>,
     pub(crate) history: History,
+    /// The IDs of the uploaded files that a model call refers to.
+    pub(crate) files: BTreeSet<String>,
     /// Its only tool, if the model must call it.
     pub(crate) forced_tool: Option<String>,
     /// The ID of the stored response that the path names.
@@ -110,6 +115,11 @@ impl ParsedRequest {
             further_names: names.collect(),
             session: session_id(headers, &endpoint, &body),
             history: facts.history,
+            files: if api.is_inference() {
+                files::referenced(&body)
+            } else {
+                BTreeSet::new()
+            },
             forced_tool: forced_tool(&body).and_then(record_name),
             stored_response: match endpoint.resource() {
                 ["interactions" | "responses", id, ..]

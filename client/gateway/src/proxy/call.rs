@@ -213,18 +213,19 @@ impl Call {
             .iter()
             .map(|person| gateway.client.deferred_pseudonym(person))
             .collect();
-        if !gateway.client.keeps_person_ids() {
-            names.clear();
-        }
 
         let case = ProvisionalCase::new(
             gateway,
             &route.settings,
             &caller,
-            &persons,
+            (&names, &persons),
             headers,
             &parsed,
         );
+        if !gateway.client.keeps_person_ids() {
+            names.clear();
+        }
+
         let mut call = Self {
             // The journal assigns the number when the call begins.
             number: 0,

@@ -1,7 +1,9 @@
 //! The provisional case of a new call, and the clues from which its record gets the final one.
 
 use axum::http::HeaderMap;
-use candor_records::action::is_unique_id;
+use candor_client::LinkSecret;
+use candor_records::action::{is_shareable_session, is_unique_id};
+use candor_records::files;
 use candor_records::turn::TurnId;
 use candor_runtime::now;
 use serde_json::{Map, Value, json};
@@ -33,11 +35,12 @@ pub(super) struct ProvisionalCase {
 }
 
 impl ProvisionalCase {
+    /// `names` are the persons as the caller has given them, and `persons` their pseudonyms.
     pub(super) fn new(
         gateway: &Gateway,
         route: &RouteSettings,
         caller: &Caller,
-        persons: &[String],
+        (names, persons): (&[String], &[String]),
         headers: &HeaderMap,
         request: &ParsedRequest,
     ) -> Self {
@@ -51,9 +54,11 @@ impl ProvisionalCase {
             (Some(decision), ..) => (CaseSource::Explicit, decision_id(decision)),
             (None, Some(key), _) => (
                 CaseSource::Session(key.clone()),
-                maker.session_case(
-                    key,
-                    &session_scope(session.unwrap_or_default(), persons, caller),
+                session_case(
+                    gateway.client.link_secret(),
+                    session.unwrap_or_default(),
+                    names,
+                    caller,
                 ),
             ),
             (None, None, Some(parent)) => (CaseSource::Trace, parent.trace_id.clone()),
@@ -91,7 +96,20 @@ impl ProvisionalCase {
             // Programs also name sessions after their users.
             CONVERSATION: session.filter(|id| is_random(id)).and_then(record_name).or_else(|| session_key.clone()),
         });
+        let earlier_secrets = gateway.client.earlier_link_secrets();
+        let earlier_cases = match (&source, session) {
+            (CaseSource::Session(_), Some(id)) => earlier_secrets
+                .map(|secret| session_case(secret, id, names, caller))
+                .collect(),
+            _ => Vec::new(),
+        };
         let clues = Clues {
+            earlier_cases,
+            files: if route.store_content {
+                request.files.iter().map(|id| files::key(id)).collect()
+            } else {
+                Vec::new()
+            },
             source,
             own_case,
             remembered,
@@ -111,15 +129,21 @@ impl ProvisionalCase {
 }
 
 /// Strangers may share an ID such as `1` or `default-conversation`, so their person or key counts too.
-fn session_scope(session: &str, persons: &[String], caller: &Caller) -> String {
-    let is_words = |char: char| char.is_lowercase() || !char.is_alphanumeric();
-    if is_unique_id(session.trim()) && !session.chars().all(is_words) {
+fn session_case(
+    secret: LinkSecret<'_>,
+    session: &str,
+    names: &[String],
+    caller: &Caller,
+) -> String {
+    let scope = if !is_shareable_session(session) {
         String::new()
-    } else if persons.is_empty() {
+    } else if names.is_empty() {
         hex::encode(caller.credentials)
     } else {
-        persons.join(" ")
-    }
+        let persons = names.iter().map(|name| secret.deferred_pseudonym(name));
+        persons.collect::<Vec<_>>().join(" ")
+    };
+    ClueMaker::under(secret, &caller.actor).session_case(&secret.session_key(session), &scope)
 }
 
 /// Returns an ID that also says whether the call may join an earlier one.

@@ -5,8 +5,11 @@ use std::sync::Arc;
 use axum::http::{StatusCode, header};
 use candor_journal::oversized::REQUEST_ROLE;
 use candor_ledger::digest::TaggedDigest;
+use candor_ledger::fingerprint::name_problem;
 use candor_records::privacy::PERSON_IDS_ROLE;
 use candor_records::schema::field;
+use candor_records::transcript::role;
+use candor_records::{files, names};
 use serde_json::{Map, Value, json};
 
 use crate::api_error::{ApiError, ErrorCode};
@@ -286,6 +289,10 @@ impl Call {
                 fit(self.contents(outcome))
             };
             contents = fitted;
+            contents.extend(self.session_content(&fields));
+            if let Some(id) = self.file_id(outcome) {
+                field::CALL_ID.write(&mut fields, files::key(&id));
+            }
             if !is_complete || outcome.body.is_truncated() {
                 fields.insert(field::CONTENTS.name().to_owned(), "partial".into());
             }
@@ -312,6 +319,30 @@ impl Call {
             record: Value::Object(fields).to_string(),
             contents,
         }
+    }
+
+    /// Returns the session's ID if the entry has only its key. An erasure of the person needs it to
+    /// find what others have recorded under that ID.
+    fn session_content(&self, fields: &Map<String, Value>) -> Option<(String, String, String)> {
+        let id = self.parsed.session.as_deref()?.trim();
+        let is_keyed = fields.get(field::CONVERSATION.name())? != id;
+        let content = candor_journal::content::plain(id.as_bytes());
+        let media_type = "text/plain; charset=utf-8".to_owned();
+        (is_keyed && self.parsed.api.is_inference() && name_problem(&names::name(id)).is_none())
+            .then(|| (role::SESSION.to_owned(), media_type, content))
+    }
+
+    /// Returns the ID of the file that the call uploads or downloads.
+    fn file_id(&self, outcome: &Outcome) -> Option<String> {
+        if self.parsed.api.is_inference() || !self.path.contains("/files") {
+            return None;
+        }
+
+        let response = serde_json::from_slice(outcome.body.bytes()).unwrap_or_default();
+        let in_path = files::id_in(&self.path);
+        in_path
+            .or_else(|| files::created(&response))
+            .map(str::to_owned)
     }
 
     /// Whether the route stores contents, and an erasure would reach those of this call.

@@ -43,8 +43,8 @@ use crate::held;
 use crate::record::PendingRecord;
 use crate::sender::ROUND_RECORDS;
 
-/// The name under which damaged lines are preserved for inspection.
-const DAMAGED_FILE: &str = "calls.damaged";
+/// The name under which damaged lines are preserved for inspection, until the next erasure.
+pub(crate) const DAMAGED_FILE: &str = "calls.damaged";
 const LOCK_FILE: &str = "lock";
 
 /// How often a reader starts over because the running gateway has deleted a segment.
@@ -376,6 +376,19 @@ impl Journal {
         locked(&self.state).sealed.len()
     }
 
+    /// Counts the segments so far that have had records, for [`Self::has_recorded`].
+    pub(crate) fn segment_count(&self) -> u64 {
+        let state = locked(&self.state);
+        let waiting = state.sealed.len() + usize::from(state.active.batches > 0);
+        state.removed + u64::try_from(waiting).unwrap_or(0)
+    }
+
+    /// Whether the ledger has the records of so many segments, and no outcome waits for the disk.
+    pub(crate) fn has_recorded(&self, segments: u64) -> bool {
+        let state = locked(&self.state);
+        state.deferred == 0 && (state.removed >= segments || state.total.batches == 0)
+    }
+
     /// Returns a segment by its age, where 0 is the oldest, or `None` if it would have no records.
     /// It is sealed first if necessary.
     pub(crate) async fn segment(&self, index: usize) -> io::Result<Option<PathBuf>> {
@@ -472,6 +485,11 @@ fn lock(folder: &Path) -> io::Result<File> {
 
 pub(crate) fn preserve_damaged_lines(segment: &Path, folder: &Path) -> io::Result<()> {
     let copy = preserve_damaged(segment, folder, DAMAGED_FILE)?;
+
+    // Any erasure since the lines were written may cover them, so the copy keeps their age.
+    let metadata = segment.metadata()?;
+    let written = metadata.created().or_else(|_| metadata.modified())?;
+    File::open(&copy)?.set_modified(written)?;
     tracing::warn!(file = %copy.display(), "the journal is damaged: some calls may have no outcome, and ingested records may be lost");
     Ok(())
 }

@@ -43,6 +43,8 @@ pub(super) struct State {
     pub(super) total: Size,
     /// The number of writes that wait in memory.
     pub(super) deferred: usize,
+    /// The number of segments that have left the journal since it was opened.
+    pub(super) removed: u64,
 }
 
 impl State {
@@ -67,6 +69,8 @@ impl State {
         if let Some(rest) = rest {
             self.sealed.push_front((number, rest));
             self.add_to_total(rest);
+        } else {
+            self.removed += 1;
         }
     }
 }

@@ -52,11 +52,12 @@ class Client(Cache):
     def auditlog(self, subject: str) -> AuditTrail:
         """Returns the verified history of a subject.
 
-        `subject` is a fingerprint, `decision:<id>` or `model:<name>/<version>`.
+        `subject` is a fingerprint, `decision:<id>` or `model:<name>/<version>`. A warning names
+        the other cases that an ID stands for.
         """
         if self._is_local:
             self._connection.read_barrier()
-        return cast(AuditTrail, self._connection.auditlog(subject))
+        return _to_trail(*self._connection.auditlog(subject))
 
     def evidence(
         self,
@@ -226,7 +227,7 @@ class Client(Cache):
         self, ids: Any = None, *, run: str | None = None, entries: Any = None
     ) -> list[Recorded]:
         """Returns the records that `retract` would cover, oldest first. It retracts nothing."""
-        return list(self._connection.retract(*_to_retraction(ids, run, entries), None))
+        return _to_retracted(*self._connection.retract(*_to_retraction(ids, run, entries), None))
 
     def retract(
         self,
@@ -244,6 +245,7 @@ class Client(Cache):
         Args:
             ids: One decision ID or several. Their reviews and outcomes are retracted too.
             run: Instead, the `last_run` of a wrapped model, or a record's field `candor_run`.
+                Decisions that another run has made too stay, and a warning names them.
             entries: Instead, the `seq` of one record or of several.
             reason: A few words, which are permanent.
             approver: The person who answers for it.
@@ -251,8 +253,8 @@ class Client(Cache):
         Raises:
             FieldError: An ID or the run has no records. Nothing was retracted.
         """
-        records = list(
-            self._connection.retract(*_to_retraction(ids, run, entries), (reason, approver))
+        records = _to_retracted(
+            *self._connection.retract(*_to_retraction(ids, run, entries), (reason, approver))
         )
         forget_persons(self._connection, (record.decision_id for record in records))
         return records
@@ -403,7 +405,7 @@ class AsyncClient(AsyncCache):
         """See `Client.auditlog`."""
         if self._is_local:
             await self._connection.read_barrier()
-        return cast(AuditTrail, await self._connection.auditlog(subject))
+        return _to_trail(*await self._connection.auditlog(subject))
 
     async def evidence(
         self,
@@ -532,7 +534,8 @@ class AsyncClient(AsyncCache):
         self, ids: Any = None, *, run: str | None = None, entries: Any = None
     ) -> list[Recorded]:
         """See `Client.preview_retraction`."""
-        return list(await self._connection.retract(*_to_retraction(ids, run, entries), None))
+        target = _to_retraction(ids, run, entries)
+        return _to_retracted(*await self._connection.retract(*target, None))
 
     async def retract(
         self,
@@ -544,8 +547,8 @@ class AsyncClient(AsyncCache):
         approver: str,
     ) -> list[Recorded]:
         """See `Client.retract`."""
-        records = list(
-            await self._connection.retract(*_to_retraction(ids, run, entries), (reason, approver))
+        records = _to_retracted(
+            *await self._connection.retract(*_to_retraction(ids, run, entries), (reason, approver))
         )
         forget_persons(self._connection, (record.decision_id for record in records))
         return records
@@ -647,6 +650,18 @@ def _to_target(person: Identifier | None, decision: Identifier | None) -> tuple[
     if decision is not None and person is None:
         return _to_required(decision, "decision"), False
     raise TypeError("pass either `person` or `decision`")
+
+
+def _to_trail(trail: AuditTrail, others: list[str]) -> AuditTrail:
+    if others:
+        warn(f"this ID also stands for {', '.join(others)}: `find` and `evidence` cover those too")
+    return trail
+
+
+def _to_retracted(records: list[Recorded], repeated: str | None) -> list[Recorded]:
+    if repeated:
+        warn(repeated)
+    return records
 
 
 def _to_retraction(

@@ -32,6 +32,8 @@ class Candidate:
     reason: str
     """A name such as `branch` or `quotation`."""
     description: str
+    passage: str | None = field(default=None, compare=False)
+    """For a quotation or a recording, the start of the person's words in it."""
 
 
 Candidates = Iterable[Candidate | int]

@@ -47,7 +47,8 @@ class Run:
         self._digest = self._identify()
         self.id = f"{self._started:%Y-%m-%d}-{self._digest}"
         self._drafts = self._convert()
-        self._skipped: set[int] = set()
+        self._skipped: dict[int, Recorded] = {}
+        """For each row that is left out, the record that it would repeat."""
 
     def find_precedents(self, *, are_known: bool = False) -> list[Precedent] | None:
         """Returns `None` in buffered mode, which never waits, and without the right `read`."""
@@ -80,7 +81,7 @@ class Run:
                 self.id = stored[RUN]
             is_now_returned = UNRETURNED in stored and UNRETURNED not in record.fields
             if found.latest.time > oldest and not is_now_returned:
-                self._skipped.add(position)
+                self._skipped[position] = found.latest
 
         if self.id != own_id:
             self._drafts = self._convert()
@@ -93,6 +94,11 @@ class Run:
             )
 
     def send(self) -> None:
+        # Retracting the run that recorded them must not take what this one has decided too.
+        skipped = self._skipped.values()
+        if repeats := [record.seq for record in skipped if record.fields.get(RUN) != self.id]:
+            self._connection.note_repeats(self.id, repeats)
+
         total = len(self._records)
         for start in range(0, total, _BATCH_SIZE):
             batch = range(start, min(start + _BATCH_SIZE, total))

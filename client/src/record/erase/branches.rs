@@ -15,7 +15,7 @@ use super::aliases::persons;
 use super::candidate::CandidateReason;
 use crate::client::Client;
 use crate::error::Error;
-use crate::record::case_id::by_trace;
+use crate::record::cases::by_trace;
 
 /// The most records that are read under one ID. A prompt's example can have millions of branches.
 const LINKS_MAX: u16 = 1_000;

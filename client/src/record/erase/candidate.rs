@@ -22,6 +22,8 @@ pub struct Candidate {
     pub entries: Vec<Seq>,
     /// Why they may be the person's.
     pub reason: CandidateReason,
+    /// For a quotation or a recording, the start of the person's words in it, in lower case.
+    pub passage: Option<String>,
     /// The number of its records that have contents.
     readable: usize,
 }
@@ -44,6 +46,10 @@ pub enum CandidateReason {
     Unreadable,
     /// An earlier erasure of the person listed them.
     ListedBefore,
+    /// They are the upload of a file that the person's call refers to.
+    File,
+    /// They are a recording whose transcript the person then sent.
+    Recording,
 }
 
 /// An officer's decision about the candidates of an erasure. The default decides nothing.
@@ -71,6 +77,7 @@ impl Candidate {
             subject: first.entry.subject.clone(),
             entries: records.iter().map(|record| record.entry.seq).collect(),
             reason,
+            passage: None,
             readable: 1 + readable.count(),
         })
     }
@@ -87,6 +94,8 @@ impl Candidate {
                 "made at the same time, with a request that is not readable text"
             }
             CandidateReason::ListedBefore => "that an earlier erasure of the person listed",
+            CandidateReason::File => "with a file that the person's call refers to",
+            CandidateReason::Recording => "with a recording whose transcript the person sent",
         };
         match self.readable {
             1 => format!("1 record {reason}"),
@@ -106,6 +115,8 @@ impl CandidateReason {
             Self::Quotation => "quotation",
             Self::Unreadable => "unreadable",
             Self::ListedBefore => "listed_before",
+            Self::File => "file",
+            Self::Recording => "recording",
         }
     }
 }
@@ -178,6 +189,13 @@ impl CandidateReview {
             return Some(false);
         }
         self.includes_rest
+    }
+
+    /// Includes a candidate that an ID ties to the person, unless it was excluded.
+    pub(super) fn include_unasked(&mut self, entry: Seq) {
+        if !self.excluded.contains(&entry) {
+            self.included.insert(entry);
+        }
     }
 
     /// Adds the exclusions of earlier reviews. Only a candidate's own number overrules them.

@@ -16,7 +16,7 @@ use candor_records::view::Record;
 use super::aliases::persons;
 use crate::client::Client;
 use crate::error::Error;
-use crate::record::case_id::{by_decision, by_trace};
+use crate::record::cases::{by_decision, by_trace};
 use crate::record::search::NextPage;
 use crate::request::record::Search;
 

@@ -9,6 +9,7 @@ use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_proto::ErrorCode;
+use candor_records::files::linked_by;
 use candor_records::lineage::is_turn;
 use candor_records::packing::Dependencies;
 use candor_records::privacy::{PrivacyPolicy, Storage};
@@ -20,6 +21,7 @@ use candor_records::view::Record;
 use super::aliases::{Names, persons};
 use super::candidate::{Candidate, CandidateReason, CandidateReview};
 use super::copies::{Copies, RelatedCase};
+use super::files::{self, OtherUsers};
 use super::nested::{self, Nesting};
 use super::outcome::{ErasedValue, Erasure, Remaining, RemainingReason};
 use super::shared::SharedOutputs;
@@ -27,8 +29,8 @@ use super::survey::{Survey, inventory_of, records_of};
 use super::values::{IN_FLIGHT_MAX, ValueToErase};
 use crate::client::Client;
 use crate::error::Error;
-use crate::record::case_id::by_decision;
-use crate::record::erasure_request::{ErasureRequest, decision_target};
+use crate::record::cases::by_decision;
+use crate::record::erasure_request::{ErasureRequest, decision_target, with_streamed_forms};
 use crate::request::options::{ChangeOptions, WaitFor};
 use crate::request::record::KEY_ROLE;
 use crate::response::recorded::Recorded;
@@ -44,6 +46,10 @@ pub(super) struct Eraser<'e> {
     pseudonyms: Option<Vec<String>>,
     /// Decisions under a hold, whose cached outputs must stay too.
     held: BTreeSet<String>,
+    /// The cases that belong to a held ID but may lack a hold of their own, each with that hold.
+    pub(super) missing_holds: BTreeMap<Subject, Entry>,
+    /// The steps by which the erased calls refer to files.
+    file_links: Vec<Entry>,
     seen_outputs: BTreeSet<[u8; 32]>,
     seen_records: BTreeSet<Seq>,
     /// The cases of the target itself.
@@ -95,6 +101,8 @@ impl<'e> Eraser<'e> {
             options,
             pseudonyms: None,
             held: BTreeSet::new(),
+            missing_holds: BTreeMap::new(),
+            file_links: Vec::new(),
             seen_outputs: BTreeSet::new(),
             seen_records: BTreeSet::new(),
             covered: BTreeSet::new(),
@@ -110,7 +118,11 @@ impl<'e> Eraser<'e> {
     }
 
     /// Limits the erasure to what a survey has found to be the target's, or a review has included.
-    pub(super) fn limit_to(&mut self, survey: Survey, review: CandidateReview) {
+    pub(super) fn limit_to(&mut self, survey: Survey, mut review: CandidateReview) {
+        for entry in survey.stated {
+            review.include_unasked(entry);
+        }
+
         self.spared = survey.spared;
         for candidate in &survey.candidates {
             if review.includes(candidate) == Some(true) {
@@ -155,16 +167,51 @@ impl<'e> Eraser<'e> {
         self.erase_nested(inner).await
     }
 
-    /// Erases the included candidates, and lists the others. Returns the excluded ones.
-    pub(super) async fn settle_candidates(
-        &mut self,
-        roles: &[String],
-    ) -> Result<BTreeSet<Seq>, Error> {
+    /// Erases the uploads and the included candidates, and lists the others. Returns the excluded ones.
+    pub(super) async fn settle(&mut self, roles: &[String]) -> Result<BTreeSet<Seq>, Error> {
         for subject in &self.related - &self.covered {
             let trail = self.trail(&subject).await?;
             self.add_trace_candidate(&trail);
         }
 
+        // An included candidate may refer to further files, or be the other user of one.
+        let listed;
+        (self.candidates, listed) = std::mem::take(&mut self.candidates)
+            .into_iter()
+            .partition::<Vec<_>, _>(|candidate| self.review.includes(candidate) == Some(true));
+        self.settle_candidates(roles).await?;
+
+        Box::pin(self.erase_uploads()).await?;
+        self.candidates.extend(listed);
+        self.settle_candidates(roles).await
+    }
+
+    /// Erases the files that only the erased calls refer to, and notes the others.
+    async fn erase_uploads(&mut self) -> Result<(), Error> {
+        let links = std::mem::take(&mut self.file_links);
+        let links: Vec<_> = links.iter().filter_map(Record::of).collect();
+        for upload in files::find(self.client, &links).await? {
+            let trail = self.trail(&upload.entry.subject).await?;
+            let records = Vec::from_iter(Record::of(&upload.entry));
+            let candidate = Candidate::new(&records, &inventory_of(&trail), CandidateReason::File);
+            let seq = upload.entry.seq;
+            match upload.other_users {
+                _ if candidate.is_none() || self.seen_records.contains(&seq) => {}
+                OtherUsers::None if self.note_hold(&trail) => {}
+                OtherUsers::None => self.erase_contents(&trail, &records, &[]).await?,
+                OtherUsers::Unnamed => self.candidates.extend(candidate),
+                OtherUsers::Named => {
+                    self.seen_records.insert(seq);
+                    let description =
+                        format!("entry {seq} has a file that another person uses too");
+                    self.add_remaining(&trail.subject, RemainingReason::OtherPerson, description);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn settle_candidates(&mut self, roles: &[String]) -> Result<BTreeSet<Seq>, Error> {
         let mut by_case = BTreeMap::<_, Vec<_>>::new();
         for candidate in std::mem::take(&mut self.candidates) {
             by_case
@@ -207,9 +254,10 @@ impl<'e> Eraser<'e> {
                 .iter()
                 .filter_map(|seq| left.remove(seq))
                 .collect();
-            let Some(candidate) = Candidate::new(&records, &inventory, listed.reason) else {
+            let Some(mut candidate) = Candidate::new(&records, &inventory, listed.reason) else {
                 continue;
             };
+            candidate.passage = listed.passage;
 
             let entry = candidate.entry;
             match self.review.includes(&candidate) {
@@ -293,7 +341,8 @@ impl<'e> Eraser<'e> {
 
     /// Notes a subject's legal hold. Returns `false` if it has none.
     fn note_hold(&mut self, trail: &AuditTrail) -> bool {
-        let Some(hold) = trail.hold() else {
+        let own = trail.hold().map(|event| &event.entry);
+        let Some(hold) = own.or(self.missing_holds.get(&trail.subject)) else {
             return false;
         };
 
@@ -304,7 +353,7 @@ impl<'e> Eraser<'e> {
         if is_new {
             let description = format!(
                 "under a legal hold since {} (entry {})",
-                hold.entry.time, hold.entry.seq
+                hold.time, hold.seq
             );
             self.add_remaining(&trail.subject, RemainingReason::LegalHold, description);
         }
@@ -316,6 +365,7 @@ impl<'e> Eraser<'e> {
         subject: &Subject,
         roles: &[String],
     ) -> Result<(), Error> {
+        let roles = &with_streamed_forms(roles);
         let trail = self.trail(subject).await?;
         self.result.is_found |= !trail.entries.is_empty();
         self.covered.insert(subject.clone());
@@ -420,10 +470,16 @@ impl<'e> Eraser<'e> {
         records: &[Record<'_>],
         roles: &[String],
     ) -> Result<(), Error> {
-        self.erase_contents(trail, records, roles).await?;
+        self.erase_contents(trail, records, &with_streamed_forms(roles))
+            .await?;
         if !roles.is_empty() {
             return Ok(());
         }
+
+        let links = records
+            .iter()
+            .filter(|record| linked_by(**record).is_some());
+        self.file_links.extend(links.map(|link| link.entry.clone()));
         self.erase_cached_outputs(trail, records).await?;
 
         let names = records.iter().copied().flat_map(persons).collect();

@@ -7,8 +7,9 @@ use std::ops::Range;
 
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_records::schema::RecordKind;
-use candor_records::transcript::{Content, OwnWords, role};
+use candor_records::quotes::{OwnWords, Quotation, Witnesses};
+use candor_records::schema::{RecordKind, field};
+use candor_records::transcript::{Content, role};
 use candor_records::view::Record;
 use futures::future::try_join_all;
 
@@ -18,7 +19,6 @@ use super::copies::is_observed;
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::batch_read::{Access, Wanted};
-use crate::record::packed::reader::ContentReader;
 use crate::request::record::Search;
 
 /// The kinds in which a gateway stores what a model or a tool was sent.
@@ -47,22 +47,35 @@ const TOGETHER_MICROS: u64 = 10_000_000;
 const READS_BASE: usize = 1_000;
 const READS_PER_CALL: usize = 8;
 
+/// The nearest calls of other persons that are read to tell a common text from the person's own.
+const NAMED_WITNESSES_MAX: usize = 500;
+
+/// The `operation` of a call that turns speech into text.
+const TRANSCRIPTIONS: &str = "transcriptions";
+
 const PAGE_LEN: u32 = 200;
 const OWN_CALLS_AT_ONCE: usize = 200;
+
+/// Why a call may be the person's, with the passage that shows it.
+pub(super) type Sign = (CandidateReason, Option<String>);
 
 #[derive(Default)]
 pub(super) struct Nearby {
     /// By case, the calls that may be the person's.
-    pub(super) found: BTreeMap<Subject, BTreeMap<Seq, CandidateReason>>,
+    pub(super) found: BTreeMap<Subject, BTreeMap<Seq, Sign>>,
     /// The number of near calls that were too many to read.
     pub(super) unread: usize,
 }
 
-/// A call that names nobody.
-struct Unnamed {
+/// A call in another case than the person's.
+struct NearCall {
     subject: Subject,
     seq: Seq,
-    role: &'static str,
+    is_named: bool,
+    request: Option<&'static str>,
+    response: Option<&'static str>,
+    /// Set for an upload or a recording, of which only the response tells whose it is.
+    file: Option<CandidateReason>,
     /// The microseconds between it and the nearest of the person's calls.
     distance: u64,
 }
@@ -81,17 +94,25 @@ pub(super) async fn search(
         .map(|call| call.occurred().0)
         .collect();
 
-    let mut calls = Vec::new();
+    let mut unnamed = Vec::new();
+    let mut named = Vec::new();
     for seqs in nearby_ranges(own) {
-        let searches = KINDS.map(|kind| find_unnamed(client, kind, seqs.clone(), &times));
-        calls.extend(try_join_all(searches).await?.into_iter().flatten());
-        calls.retain(|call| !known.contains(&call.subject));
+        let searches = KINDS.map(|kind| find_near(client, kind, seqs.clone(), &times));
+        for call in try_join_all(searches).await?.into_iter().flatten() {
+            match call.is_named {
+                _ if known.contains(&call.subject) => {}
+                true => named.push(call),
+                false => unnamed.push(call),
+            }
+        }
 
-        calls.sort_by_key(|call| call.distance);
-        nearby.unread += calls.len().saturating_sub(reads_max);
-        calls.truncate(reads_max);
+        unnamed.sort_by_key(|call| call.distance);
+        nearby.unread += unnamed.len().saturating_sub(reads_max);
+        unnamed.truncate(reads_max);
+        named.sort_by_key(|call| call.distance);
+        named.truncate(NAMED_WITNESSES_MAX);
     }
-    if calls.is_empty() {
+    if unnamed.is_empty() {
         return Ok(nearby);
     }
 
@@ -100,27 +121,50 @@ pub(super) async fn search(
         return Ok(Nearby::default());
     }
 
-    calls.sort_by(|left, right| (&left.subject, left.seq).cmp(&(&right.subject, right.seq)));
-    let wanted: Vec<_> = calls
-        .iter()
-        .map(|call| Wanted::at(call.seq, call.role))
-        .collect();
-    let mut done = 0;
-    while let Some(unread @ [_, ..]) = wanted.get(done..) {
-        let mut reader = client.content_reader();
-        let count = reader.prefetch_some(Access::Search, unread).await?;
-        let batch = calls.get(done..done + count).unwrap_or_default();
-        done += count;
+    let quoting = compare(client, &unnamed, &words, &mut nearby).await?;
+    if quoting.is_empty() {
+        return Ok(nearby);
+    }
 
-        for (call, reason) in compare(reader, batch, &words).await? {
-            nearby
-                .found
-                .entry(call.subject.clone())
-                .or_default()
-                .insert(call.seq, reason);
+    let quoted = quoting.iter().flat_map(|(_, quotations)| quotations);
+    let mut witnesses = Witnesses::new(&words, quoted);
+    let mut wanted = Vec::new();
+    for call in named.iter().chain(&unnamed) {
+        wanted.extend(call.request.map(|role| (call, role)));
+        if witnesses.needs_responses() {
+            wanted.extend(call.response.map(|role| (call, role)));
+        }
+    }
+    read_each(client, wanted, |call, role, content| {
+        let case = call.subject.to_string();
+        match content {
+            Some(content) if Some(role) == call.request => {
+                witnesses.add_request(&case, call.is_named, content);
+            }
+            Some(content) => witnesses.add_response(&case, call.is_named, content),
+            None => {}
+        }
+    })
+    .await?;
+
+    let common = witnesses.finish();
+    for (call, quotations) in quoting {
+        if let Some(passage) = common.peculiar_passage(&quotations) {
+            nearby.add(
+                call,
+                call.file.unwrap_or(CandidateReason::Quotation),
+                Some(passage),
+            );
         }
     }
     Ok(nearby)
+}
+
+impl Nearby {
+    fn add(&mut self, call: &NearCall, reason: CandidateReason, passage: Option<String>) {
+        let calls = self.found.entry(call.subject.clone()).or_default();
+        calls.insert(call.seq, (reason, passage));
+    }
 }
 
 /// Returns the positions near these entries, as ranges that do not overlap.
@@ -137,12 +181,12 @@ fn nearby_ranges(entries: &[Entry]) -> Vec<Range<u64>> {
     ranges
 }
 
-async fn find_unnamed(
+async fn find_near(
     client: &Client,
     kind: RecordKind,
     seqs: Range<u64>,
     times: &BTreeSet<u64>,
-) -> Result<Vec<Unnamed>, Error> {
+) -> Result<Vec<NearCall>, Error> {
     let search = Search {
         kind: Some(kind.to_string()),
         ..Search::default()
@@ -157,7 +201,7 @@ async fn find_unnamed(
             if item.seq().0 < seqs.start {
                 return Ok(calls);
             }
-            calls.extend(Unnamed::new(&item.entry, times));
+            calls.extend(NearCall::new(&item.entry, times));
         }
         match &page.next {
             Some(next) => page = client.find_more(next).await?,
@@ -166,11 +210,10 @@ async fn find_unnamed(
     }
 }
 
-impl Unnamed {
-    /// Returns `None` unless the entry is such a call, and near one of these times.
+impl NearCall {
+    /// Returns `None` unless the entry is a call with contents, and near one of these times.
     fn new(entry: &Entry, times: &BTreeSet<u64>) -> Option<Self> {
-        let record = Record::of(entry)
-            .filter(|record| is_observed(*record) && persons(*record).is_empty())?;
+        let record = Record::of(entry).filter(|record| is_observed(*record))?;
         let time = record.occurred().0;
         let around = [times.range(..time).next_back(), times.range(time..).next()];
         let distance = around
@@ -178,10 +221,23 @@ impl Unnamed {
             .flatten()
             .map(|own| own.abs_diff(time))
             .min();
+
+        // Newer uploads have the file's key, by which they are found without a search.
+        let file = match record.get(field::OPERATION) {
+            Some(TRANSCRIPTIONS) => Some(CandidateReason::Recording),
+            Some(path) if path.contains("files") && !record.has(field::CALL_ID) => {
+                Some(CandidateReason::File)
+            }
+            _ => None,
+        };
+        let request = first_role(record, &REQUEST_ROLES)?;
         Some(Self {
             subject: entry.subject.clone(),
             seq: entry.seq,
-            role: first_role(record, &REQUEST_ROLES)?,
+            is_named: !persons(record).is_empty(),
+            request: file.is_none().then_some(request),
+            response: first_role(record, &RESPONSE_ROLES),
+            file,
             distance: distance.filter(|distance| *distance <= NEAR_MICROS)?,
         })
     }
@@ -233,35 +289,77 @@ async fn read_words(client: &Client, calls: &[Entry]) -> Result<OwnWords, Error>
     Ok(words)
 }
 
-/// Returns those of the prefetched calls that may be the person's.
+/// Returns the calls that share words with the person's, and adds those that need no witness.
 async fn compare<'c>(
-    mut reader: ContentReader,
-    calls: &'c [Unnamed],
+    client: &Client,
+    calls: &'c [NearCall],
     words: &OwnWords,
-) -> Result<Vec<(&'c Unnamed, CandidateReason)>, Error> {
-    let mut found = Vec::new();
-    for call in calls {
-        let quotes = match reader
-            .read(call.seq, call.role)
-            .await
-            .and_then(|stored| stored.whole())
-        {
-            Ok(whole) => {
-                words.are_quoted_by(Content::new(call.role, &whole.media_type, &whole.value))
+    nearby: &mut Nearby,
+) -> Result<Vec<(&'c NearCall, Vec<Quotation>)>, Error> {
+    let wanted = calls
+        .iter()
+        .filter_map(|call| Some((call, call.request.or(call.response)?)));
+
+    let mut quoting = Vec::new();
+    read_each(client, wanted.collect(), |call, _, content| {
+        let quotations = content.and_then(|content| match call.file {
+            Some(CandidateReason::Recording) => Some(words.transcribed_in(content)),
+            Some(reason) => {
+                if words.refer_to_upload(content) {
+                    nearby.add(call, reason, None);
+                }
+                Some(Vec::new())
             }
-            Err(Error::NotOpened { .. }) => None,
-            Err(error) if error.is_erased() => continue,
-            Err(error) => return Err(error),
-        };
-        match quotes {
-            Some(true) => found.push((call, CandidateReason::Quotation)),
+            None => words.quoted_by(content),
+        });
+        match quotations {
+            Some(quotations) if !quotations.is_empty() => quoting.push((call, quotations)),
             None if call.distance <= TOGETHER_MICROS => {
-                found.push((call, CandidateReason::Unreadable));
+                nearby.add(call, CandidateReason::Unreadable, None);
             }
             _ => {}
         }
+    })
+    .await?;
+    Ok(quoting)
+}
+
+/// Reads one role of each call. It skips what is erased, and passes `None` if a key is missing.
+async fn read_each<'c>(
+    client: &Client,
+    mut contents: Vec<(&'c NearCall, &'static str)>,
+    mut visit: impl FnMut(&'c NearCall, &str, Option<Content<'_>>) + Send,
+) -> Result<(), Error> {
+    // A request is rebuilt from the earlier ones of its case.
+    contents.sort_by_key(|(call, _)| (&call.subject, call.seq));
+    let wanted: Vec<_> = contents
+        .iter()
+        .map(|(call, role)| Wanted::at(call.seq, role))
+        .collect();
+
+    let mut done = 0;
+    while let Some(unread @ [_, ..]) = wanted.get(done..) {
+        let mut reader = client.content_reader();
+        let count = reader.prefetch_some(Access::Search, unread).await?;
+        for (call, role) in contents.get(done..done + count).unwrap_or_default() {
+            match reader
+                .read(call.seq, role)
+                .await
+                .and_then(|stored| stored.whole())
+            {
+                Ok(whole) => visit(
+                    call,
+                    role,
+                    Some(Content::new(role, &whole.media_type, &whole.value)),
+                ),
+                Err(Error::NotOpened { .. }) => visit(call, role, None),
+                Err(error) if error.is_erased() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        done += count;
     }
-    Ok(found)
+    Ok(())
 }
 
 fn first_role(record: Record<'_>, roles: &[&'static str]) -> Option<&'static str> {

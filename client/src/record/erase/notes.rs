@@ -18,7 +18,7 @@ use candor_records::view::Record;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::record::case_id::by_trace;
+use crate::record::cases::by_trace;
 use crate::record::search::NextPage;
 use crate::request::options::ChangeOptions;
 use crate::request::record::NewRecord;

@@ -3,21 +3,28 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
+use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
+use candor_records::action::is_shareable_session;
+use candor_records::files::linked_by;
 use candor_records::inventory::Inventory;
 use candor_records::lineage::{Division, Follow, Lineage, is_turn};
-use candor_records::schema::{RecordKind, field};
+use candor_records::names;
+use candor_records::schema::RecordKind;
 use candor_records::turn::TurnMarks;
 use candor_records::view::Record;
 
-use super::aliases::Names;
+use super::aliases::{Names, persons};
 use super::branches::Branches;
 use super::candidate::{Candidate, CandidateReason};
 use super::copies::is_observed;
-use super::nearby;
+use super::files::{self, OtherUsers};
+use super::nearby::{self, Sign};
 use crate::client::Client;
 use crate::error::Error;
+use crate::record::cases::CaseSet;
 use crate::record::person::Gap;
 use crate::response::trail::AuditTrail;
 
@@ -32,8 +39,8 @@ const CANDIDATE_CALLS_MAX: usize = 100;
 pub(in crate::record) enum Start<'s> {
     /// Those that name any of these pseudonyms.
     Person(&'s [String]),
-    /// The calls that have this ID as their trace or session.
-    Calls(&'s str),
+    /// The calls that have this set's ID as their trace or session.
+    Calls(&'s CaseSet),
     WholeCase,
 }
 
@@ -44,7 +51,13 @@ pub(in crate::record) struct Survey {
     pub(super) spared: BTreeSet<Seq>,
     /// The calls that only the person's words lead to.
     pub(super) quoting: BTreeSet<Seq>,
+    /// The candidates that an ID ties to the person, by their entries.
+    pub(super) stated: BTreeSet<Seq>,
+    /// The starting cases of which only a part is the person's.
+    pub(super) divided: BTreeSet<Subject>,
     pub(in crate::record) gaps: Vec<Gap>,
+    /// The steps by which the person's calls refer to files.
+    file_links: Vec<Entry>,
     /// The person's readable calls, case by case.
     own_calls: Vec<Entry>,
     /// The same for the closest candidates.
@@ -70,7 +83,7 @@ impl Survey {
             let trail = client.trail_or_empty(case).await?;
             let records = records_of(&trail);
             let branches = Box::pin(Branches::find(client, &records)).await?;
-            let division = start.divide(client, &records, &branches.forks, follow);
+            let division = start.divide(&records, &branches.forks, follow);
             survey.add_own(&trail, &division, &branches);
         }
 
@@ -87,6 +100,60 @@ impl Survey {
             survey.gaps.push(Gap::FurtherBranches);
         }
         Ok(survey)
+    }
+
+    /// Leaves all records of a case alone, except these.
+    pub(super) fn spare_except(&mut self, trail: &AuditTrail, part: &BTreeSet<Seq>) {
+        let mut records = records_of(trail);
+        records.retain(|record| !part.contains(&record.entry.seq));
+        self.spare(&records);
+        self.divided.insert(trail.subject.clone());
+    }
+
+    /// Adds the cases that have the ID of one of the person's sessions, such as a review of her chat.
+    /// If strangers may have used that ID too, they are only candidates.
+    #[compiled_once]
+    pub(super) async fn add_cases_of_sessions(&mut self, client: &Client) -> Result<(), Error> {
+        for id in client.session_ids(&self.own_calls).await?.into_values() {
+            let case = Subject::Decision(names::name(&id));
+            if name_problem(&names::name(&id)).is_some() || self.examined.contains(&case) {
+                continue;
+            }
+
+            let trail = client.trail_or_empty(&case).await?;
+            let records = records_of(&trail);
+            let names_nobody = records.iter().all(|record| persons(*record).is_empty());
+            let reason = CandidateReason::SameSession;
+            if names_nobody
+                && let Some(found) = Candidate::new(&records, &inventory_of(&trail), reason)
+            {
+                if !is_shareable_session(&id) {
+                    self.stated.insert(found.entry);
+                }
+                // The session's ID is erased with the chat, so the next erasure needs a note.
+                self.quoting.extend(&found.entries);
+                self.candidates.push(found);
+                self.examined.insert(case);
+            }
+        }
+        Ok(())
+    }
+
+    /// Lists the uploads of the person's files that name nobody. An erasure follows them itself.
+    #[compiled_once]
+    pub(super) async fn list_uploads(&mut self, client: &Client) -> Result<(), Error> {
+        let links: Vec<_> = self.file_links.iter().filter_map(Record::of).collect();
+        for upload in files::find(client, &links).await? {
+            if upload.other_users != OtherUsers::Named
+                && self.examined.insert(upload.entry.subject.clone())
+            {
+                let trail = client.trail_or_empty(&upload.entry.subject).await?;
+                let records = Vec::from_iter(Record::of(&upload.entry));
+                let found = Candidate::new(&records, &inventory_of(&trail), CandidateReason::File);
+                self.candidates.extend(found);
+            }
+        }
+        Ok(())
     }
 
     /// Adds the calls nearby that quote the person, and those that were `listed` as such before.
@@ -108,7 +175,9 @@ impl Survey {
                 found => found?.entry.subject,
             };
             let calls = nearby.found.entry(subject).or_default();
-            calls.entry(*seq).or_insert(CandidateReason::ListedBefore);
+            calls
+                .entry(*seq)
+                .or_insert((CandidateReason::ListedBefore, None));
         }
 
         for (case, calls) in nearby.found {
@@ -126,8 +195,14 @@ impl Survey {
         self.own_calls
             .extend(readable_calls(&division.own, &inventory));
         self.follow_links(&division.own, branches);
+        let links = division
+            .own
+            .iter()
+            .filter(|record| linked_by(**record).is_some());
+        self.file_links.extend(links.map(|link| link.entry.clone()));
 
         for line in &division.doubtful {
+            self.divided.insert(trail.subject.clone());
             self.spare(line);
             self.add_line(line, &inventory, CandidateReason::SameCase);
             self.follow_links(line, branches);
@@ -148,7 +223,7 @@ impl Survey {
         &mut self,
         trail: &AuditTrail,
         branches: &Branches,
-        calls: &BTreeMap<Seq, CandidateReason>,
+        calls: &BTreeMap<Seq, Sign>,
     ) {
         let inventory = inventory_of(trail);
         let records = records_of(trail);
@@ -159,7 +234,7 @@ impl Survey {
                 .iter()
                 .filter_map(|record| calls.get_key_value(&record.entry.seq))
                 .collect();
-            let Some((_, reason)) = quoting.first() else {
+            let Some((_, (reason, passage))) = quoting.first() else {
                 continue;
             };
             self.quoting.extend(quoting.iter().map(|(seq, _)| **seq));
@@ -171,8 +246,10 @@ impl Survey {
             if line.iter().filter(is_start).count() != 1 {
                 line.retain(|record| calls.contains_key(&record.entry.seq));
             }
-            self.candidates
-                .extend(Candidate::new(&line, &inventory, **reason));
+            if let Some(mut candidate) = Candidate::new(&line, &inventory, *reason) {
+                candidate.passage.clone_from(passage);
+                self.candidates.push(candidate);
+            }
         }
     }
 
@@ -210,7 +287,6 @@ impl Survey {
 impl Start<'_> {
     pub(super) fn divide<'e>(
         self,
-        client: &Client,
         records: &[Record<'e>],
         forks: &BTreeSet<String>,
         follow: Follow,
@@ -222,14 +298,9 @@ impl Start<'_> {
                 let is_own = |record| names.has_any(&lineage.stated_persons(record));
                 lineage.divide(is_own, |record| names.is_about_another(record), follow)
             }
-            Self::Calls(id) => {
-                let session = client.session_key(id);
-                let is_own = |record: Record<'_>| {
-                    let has_id = record.get(field::TRACE_ID) == Some(id)
-                        || record.get(field::CALL_ID) == Some(&session);
-                    // A tool's record has the trace of the call before.
-                    has_id && !record.is_a(RecordKind::Tool)
-                };
+            Self::Calls(set) => {
+                // A tool's record has the trace of the call before.
+                let is_own = |record| set.names(record) && !record.is_a(RecordKind::Tool);
                 lineage.divide(is_own, |_| false, follow)
             }
             Self::WholeCase => lineage.divide(|_| true, |_| false, follow),
@@ -258,7 +329,7 @@ fn unnamed_lines<'e>(records: &[Record<'e>], branches: &Branches) -> Vec<Vec<Rec
     lines
 }
 
-pub(super) fn records_of(trail: &AuditTrail) -> Vec<Record<'_>> {
+pub(in crate::record) fn records_of(trail: &AuditTrail) -> Vec<Record<'_>> {
     let entries = trail.entries.iter().map(|event| &event.entry);
     entries.filter_map(Record::of).collect()
 }

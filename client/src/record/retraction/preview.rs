@@ -6,24 +6,24 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
-use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
+use candor_records::names::display_subject;
 use candor_records::retraction::is_binding;
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::Record;
 
+use super::runs::RunRecords;
 use crate::client::Client;
-use crate::error::Error;
-use crate::request::record::Search;
+use crate::error::{Error, list_cases};
+use crate::record::cases::{CaseLink, by_decision};
+use crate::request::options::ChangeOptions;
 use crate::response::recorded::Recorded;
 
 /// What to retract.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum RetractionTarget {
-    /// The records with these decision IDs, their reviews and outcomes too.
+    /// The records of the [cases](Client::cases) with these IDs, their reviews and outcomes too.
     Cases(Vec<String>),
-    /// The records of one call of a wrapped model, by their field `candor_run`.
+    /// The decisions that only one call of a wrapped model has made, by its `candor_run`.
     Run(String),
     /// Single records.
     Entries(Vec<Seq>),
@@ -37,6 +37,11 @@ pub struct RetractionPreview {
     pub records: Vec<Recorded>,
     /// The number of those that are retracted already.
     pub already_retracted: usize,
+    /// For a run, its decisions that stay, each with the other run that has made it too. That is
+    /// empty for a decision that was recorded outside any run.
+    pub repeated: Vec<(Recorded, String)>,
+    /// The run, if it shares decisions with another.
+    shared_run: Option<String>,
 }
 
 impl RetractionPreview {
@@ -46,6 +51,18 @@ impl RetractionPreview {
             .iter()
             .map(|recorded| &recorded.entry)
             .collect()
+    }
+
+    /// Names the [repeated](Self::repeated) decisions in a sentence, if there are any.
+    pub fn describe_repeated(&self) -> Option<String> {
+        let describe = |(recorded, run): &(Recorded, String)| match run.as_str() {
+            "" => display_subject(&recorded.entry.subject),
+            run => format!("{} (run {run})", display_subject(&recorded.entry.subject)),
+        };
+        let cases: Vec<_> = self.repeated.iter().map(describe).collect();
+        let named = list_cases(&cases);
+        (!cases.is_empty())
+            .then(|| format!("These stay, because another run has made them too: {named}"))
     }
 
     /// Returns the number of cases that the records belong to.
@@ -71,9 +88,15 @@ impl Client {
         target: &RetractionTarget,
     ) -> Result<RetractionPreview, Error> {
         self.await_committed().await?;
+        let mut of_run = RunRecords::default();
+        let mut shared_run = None;
         let found = match target {
             RetractionTarget::Cases(ids) => Box::pin(self.records_of_cases(ids)).await?,
-            RetractionTarget::Run(run) => Box::pin(self.records_of_run(run.trim())).await?,
+            RetractionTarget::Run(run) => {
+                of_run = Box::pin(self.find_run(run.trim())).await?;
+                shared_run = of_run.is_shared.then(|| run.trim().to_owned());
+                std::mem::take(&mut of_run.own)
+            }
             RetractionTarget::Entries(seqs) => Box::pin(self.records_at(seqs)).await?,
         };
         let mut found: BTreeMap<_, _> = found
@@ -81,67 +104,100 @@ impl Client {
             .map(|recorded| (recorded.seq(), recorded))
             .collect();
 
-        let entries: Vec<_> = found.values().map(|recorded| &recorded.entry).collect();
+        let mut repeated = of_run.repeated;
+        repeated.sort_by_key(|(recorded, _)| recorded.seq());
+        let all = found
+            .values()
+            .chain(repeated.iter().map(|(recorded, _)| recorded));
+        let entries: Vec<_> = all.map(|recorded| &recorded.entry).collect();
         let retracted = self.retracted_among(&entries).await?;
         found.retain(|seq, _| !retracted.contains(seq));
+        repeated.retain(|(recorded, _)| !retracted.contains(&recorded.seq()));
         Ok(RetractionPreview {
             records: found.into_values().collect(),
             already_retracted: retracted.len(),
+            repeated,
+            shared_run,
         })
     }
 
+    /// Retracts the records of a preview. For a run, it also notes that the run no longer stands by
+    /// the [repeated](RetractionPreview::repeated) ones.
+    ///
+    /// # Errors
+    /// See [`Client::retract_records`].
+    #[compiled_once]
+    pub async fn retract_previewed(
+        &self,
+        preview: &RetractionPreview,
+        reason: &str,
+        approver: &str,
+    ) -> Result<(), Error> {
+        self.retract_records(
+            &preview.entries(),
+            reason,
+            approver,
+            ChangeOptions::default(),
+        )
+        .await?;
+        match &preview.shared_run {
+            Some(run) => self.note_retraction(run).await,
+            None => Ok(()),
+        }
+    }
+
     async fn records_of_cases(&self, ids: &[String]) -> Result<Vec<Recorded>, Error> {
-        let mut searches = Vec::new();
+        let mut parsed = Vec::new();
         for id in ids {
             let Ok(Subject::Decision(id)) = candor_records::parse_subject(id) else {
                 return Err(invalid("id", id, "is no decision ID"));
             };
-            searches.push(Search {
-                decision: Some(id),
-                ..Search::default()
-            });
+            parsed.push(id);
         }
 
+        let mut sets = self.case_sets(parsed.iter().cloned().collect()).await?;
+        let mut searches = Vec::new();
+        for id in &parsed {
+            let set = match sets.remove(id) {
+                Some(set) if !set.members().is_empty() => set,
+                _ => self.cases(id).await?,
+            };
+            set.ensure_one_party()?;
+            let members = set.members().iter();
+            let members = members.filter(|member| member.link != CaseLink::Call);
+            searches.push((id, members.cloned().collect::<Vec<_>>()));
+        }
+
+        let members = searches.iter().flat_map(|(_, members)| members);
+        let each: Vec<_> = members
+            .map(|member| by_decision(member.id.clone()))
+            .collect();
+        let mut results = self.find_each(&each).await?.into_iter();
         let mut records = Vec::new();
-        for (id, mut found) in ids.iter().zip(self.find_each(&searches).await?) {
-            found.retain(|recorded| !is_binding(&recorded.entry));
-            if found.is_empty() {
+        for (id, members) in searches {
+            let count = records.len();
+            for (member, mut found) in members.iter().zip(&mut results) {
+                found.retain(|recorded| member.has(recorded.seq()) && !is_binding(&recorded.entry));
+                records.append(&mut found);
+            }
+            if records.len() == count {
                 return Err(invalid("id", id, "has no record that can be retracted"));
             }
-            records.append(&mut found);
         }
         Ok(records)
     }
 
-    /// The nodes have no index of runs, so an ID starts with the day from which on to search.
-    async fn records_of_run(&self, run: &str) -> Result<Vec<Recorded>, Error> {
+    /// The ID of a run starts with its day.
+    async fn find_run(&self, run: &str) -> Result<RunRecords, Error> {
         let unknown = || invalid("run", run, "has no records");
         let (day, _) = run.rsplit_once('-').ok_or_else(unknown)?;
-        let start = candor_records::parse_timestamp(day).map_err(|_| unknown())?;
-        let is_of_run = |recorded: &Recorded| {
-            Record::of(&recorded.entry)
-                .is_some_and(|record| record.get(field::CANDOR_RUN) == Some(run))
-        };
+        let day = candor_records::parse_timestamp(day).map_err(|_| unknown())?;
 
-        let mut records = Vec::new();
-        for kind in [RecordKind::Decision, RecordKind::Inference] {
-            let search = Search {
-                kind: Some(kind.name().to_owned()),
-                ..Search::default()
-            };
-            let mut page = self
-                .find_in_period(&search, start..=Micros(u64::MAX))
-                .await?;
-            loop {
-                records.extend(page.entries.into_iter().filter(is_of_run));
-                let Some(next) = page.next else { break };
-                page = self.find_more(&next).await?;
-            }
-        }
-        if records.is_empty() {
+        let found = self.records_of_run(run, day).await?;
+        if found.own.is_empty() && found.repeated.is_empty() {
             return Err(unknown());
         }
-        Ok(records)
+        Ok(found)
     }
 
     async fn records_at(&self, seqs: &[Seq]) -> Result<Vec<Recorded>, Error> {

@@ -36,6 +36,9 @@ pub mod role {
         SYSTEM_PROMPT,
     ];
 
+    /// The ID of the call's session, of which the entry has only a keyed digest.
+    pub const SESSION: &str = "session";
+
     /// The roles of what a model was sent, which repeats the conversation so far.
     pub const REQUESTS: &[&str] = &[REQUEST, PROMPT, INPUT];
 
@@ -82,6 +85,21 @@ impl<'c> Content<'c> {
             media_type,
             bytes,
         }
+    }
+
+    /// Returns the content as JSON, if it is that.
+    pub(crate) fn json(self) -> Option<Value> {
+        match self.decode() {
+            Decoded::Json(value) => Some(value),
+            _ => None,
+        }
+    }
+
+    /// Reads it as a request: the system prompt, and then the messages.
+    pub(crate) fn request_blocks(self) -> Vec<Block> {
+        let mut request = self.read_request();
+        request.system.append(&mut request.messages);
+        request.system
     }
 
     pub(super) fn with_bytes(self, bytes: &'c [u8]) -> Self {
@@ -147,7 +165,7 @@ impl<'c> Content<'c> {
         (!fields.is_empty()).then(|| fields.into_iter().map(block).collect())
     }
 
-    pub(super) fn read_response(self) -> Vec<Block> {
+    pub(crate) fn read_response(self) -> Vec<Block> {
         if self.role == role::ANSWER_TEXT {
             return vec![Block::new(Speaker::Assistant, Part::Text(self.to_text()))];
         }

@@ -147,7 +147,7 @@ impl Turn {
 }
 
 impl Block {
-    pub(super) fn new(speaker: Speaker, part: Part) -> Self {
+    pub(crate) fn new(speaker: Speaker, part: Part) -> Self {
         Self {
             speaker,
             part,

@@ -424,6 +424,9 @@ impl fmt::Display for Scope {
             Some(case) => write!(f, "case {case}")?,
             None => f.write_str("decisions")?,
         }
+        for case in &self.further_cases {
+            write!(f, " and case {case}")?;
+        }
 
         let conditions = [
             ("about", &self.person),

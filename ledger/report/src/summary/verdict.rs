@@ -6,7 +6,7 @@ use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
 use candor_ledger::verify::clock::interval;
-use candor_ledger::verify::{Finding, NoteReport, Outcome, Report};
+use candor_ledger::verify::{Finding, NoteReport, Outcome, Report, quoted};
 
 use super::age::Age;
 use super::layout::{ITEM_CHARS_MAX, brief, cut, pack};
@@ -137,6 +137,43 @@ impl Summary {
             warnings: warnings(&basis),
             notes: notes.into_iter().map(|(_, note)| note).collect(),
             limits,
+        }
+    }
+
+    /// Adds the verdict on a further case of the same file. A worse one takes this one's place.
+    pub fn add_case(&mut self, subject: &str, other: Self) {
+        if other.outcome != Outcome::Proved {
+            if self.outcome == Outcome::Proved || other.outcome == Outcome::Tampered {
+                *self = other;
+            }
+            return;
+        }
+
+        let answer = other.full_answer();
+        let answer = answer.strip_prefix("Yes: ").unwrap_or(&answer);
+        let case = format!("{}: {answer}", quoted(subject));
+        if self.covers.is_none() {
+            let limit = "that its cases belong together, and that there are no others";
+            self.limits.push((Weight::Particular, limit.to_owned()));
+        }
+        self.covers = Some(match &self.covers {
+            Some(earlier) => format!("{earlier}; {case}"),
+            None => format!("also {case}"),
+        });
+
+        // Each case has its own checkpoint, which witnesses may not have seen yet.
+        if other.vouched != self.vouched {
+            self.warnings.push(format!(
+                "{} is vouched for by {}",
+                quoted(subject),
+                other.vouched
+            ));
+        }
+        self.endings.extend(other.endings);
+        for warning in other.warnings {
+            if !self.warnings.contains(&warning) {
+                self.warnings.push(warning);
+            }
         }
     }
 

@@ -7,7 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use candor_client::{DirectoryLock, LedgerDirectory};
+use candor_client::{Client, DirectoryLock, FlushProgress, LedgerDirectory};
+use candor_gateway::{Backlog, Journal, Settings};
 use candor_macros::compiled_once;
 use candor_runtime::stop_signal;
 
@@ -79,12 +80,38 @@ async fn serve(directory: &LedgerDirectory, node: &Node) -> anyhow::Result<()> {
         }
         std::future::pending().await
     };
+    if let Err(error) = name_stopped_gateway().await {
+        tracing::warn!("cannot check the gateway's journal: {error:#}");
+    }
     let ready = locks::announce_ready(directory).await?;
     tokio::select! {
         unneeded = locks::wait_until_unneeded(directory, &ready) => unneeded,
         failure = first_write => failure,
         () = stop => Ok(()),
     }
+}
+
+/// No gateway runs here, so the calls that a killed `candor serve` has left wait for its next start.
+/// One poll in its place makes exports, holds and erasures say so.
+async fn name_stopped_gateway() -> anyhow::Result<()> {
+    let config = Path::new(layout::GATEWAY_CONFIG);
+    if !config.exists() {
+        return Ok(());
+    }
+    let backlog = Journal::read_backlog(&Settings::read(config)?.folder).unwrap_or_default();
+    if backlog == Backlog::default() {
+        return Ok(());
+    }
+
+    // A node does not keep a poll waiting that is behind.
+    let progress = FlushProgress {
+        gateway: "candor-serve".to_owned(),
+        known: 1,
+        ..FlushProgress::default()
+    };
+    let client = Client::from_config(Path::new(layout::GATEWAY_CLIENT))?;
+    client.poll_flush(0, progress).await?;
+    Ok(())
 }
 
 fn open_log() -> anyhow::Result<File> {

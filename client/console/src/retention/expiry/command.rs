@@ -46,6 +46,7 @@ pub(crate) async fn run(replica: &Replica, args: ExpireArgs, format: Format) -> 
 
     let mut outcome = None;
     if !args.dry_run {
+        client.extend_holds().await?;
         let cluster = Cluster {
             client,
             approver: args.approver.as_deref().unwrap_or_default(),

@@ -7,7 +7,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use candor_client::find::Reader;
-use candor_client::{AnchorOptions, AuditTrail, Client, ErrorCode, Story};
+use candor_client::{AnchorOptions, AuditTrail, Client, Error, ErrorCode, Story};
 use candor_ledger::entry::{Body, Subject, tenant};
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::EvidenceFile;
@@ -55,6 +55,8 @@ struct CasePage {
     timeline: Timeline,
     tree: Option<Tree>,
     review: ReviewForm,
+    /// The other cases that the ID stands for.
+    other_cases: Vec<String>,
     is_held: bool,
     /// Whether the page has read the contents, and whether there are any.
     shows_contents: bool,
@@ -95,6 +97,9 @@ async fn fetch_story(
         match story {
             Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {
                 format!("No case has the ID `{}`.", escaped(&params.id))
+            }
+            Err(error @ Error::SeveralCases { .. }) => {
+                return Err(PageError::Status(StatusCode::CONFLICT, error.to_string()));
             }
             story => return Ok(story?),
         }
@@ -144,6 +149,7 @@ pub(super) async fn timeline(
         timeline,
         tree,
         review: ReviewForm::new(&judge),
+        other_cases: other_cases(&user.client, &params.id, &trail.subject).await?,
         is_held: trail.hold().is_some(),
         shows_contents: params.contents.is_some(),
         has_contents: has_contents(trail),
@@ -153,6 +159,11 @@ pub(super) async fn timeline(
         id: params.id,
     };
     Ok(render(&page)?.into_response())
+}
+
+async fn other_cases(client: &Client, id: &str, shown: &Subject) -> anyhow::Result<Vec<String>> {
+    let subject = candor_records::parse_subject(id).map_err(anyhow::Error::msg)?;
+    Ok(client.cases_of(&subject).await?.others(shown))
 }
 
 /// Returns whether any content is not erased.
@@ -199,8 +210,15 @@ pub(super) async fn evidence(
     user: User,
     Query(params): Query<CaseParams>,
 ) -> Result<Response, PageError> {
-    let story = fetch_story(&user.client, &params, None).await?;
-    let evidence = anchored_evidence(&user.client, &story).await?.render();
+    fetch_story(&user.client, &params, None).await?;
+    let subject = candor_records::parse_subject(&params.id).map_err(anyhow::Error::msg)?;
+    let subject = subject.to_string();
+    let anchors = AnchorOptions::default();
+    let (evidence, _) = user
+        .client
+        .evidence_of(&subject, false, Some(&anchors))
+        .await?;
+    let evidence = evidence.render();
     let name = format!("{}.json", params.id);
     Ok(file(evidence.into(), "application/json", &name))
 }
@@ -212,12 +230,16 @@ pub(super) async fn download_page(
 ) -> Result<Response, PageError> {
     let mut story = fetch_story(&user.client, &params, None).await?;
     let client = &user.client;
+    let subject = candor_records::parse_subject(&params.id).map_err(anyhow::Error::msg)?;
+    client.cases_of(&subject).await?.ensure_single()?;
     let mut transcript = Transcript::default();
     let mut evidence = anchored_evidence(client, &story).await?;
     if params.contents.is_some() {
-        let subject = story.trail.subject.to_string();
         let anchors = AnchorOptions::default();
-        match Box::pin(client.evidence_with_contents(&subject, Some(&anchors))).await {
+        match client
+            .prove_trail(story.trail.clone(), true, Some(&anchors))
+            .await
+        {
             Ok(with_contents) => evidence = with_contents,
             // Some cannot be read. The page then has the others, marked as not verified.
             Err(_) => transcript = client.read_transcript(&mut story, None, 0).await?,

@@ -8,6 +8,7 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use candor_client::find::IdQuery;
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
+use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::time::Micros;
 use candor_records::schema::field;
 use serde::Deserialize;
@@ -129,7 +130,14 @@ pub(super) async fn search(
         Err(cause) => error = Some(format!("{cause:#}")),
     }
 
-    let ids = IdQuery::any(&user.client, text);
+    // The replica alone still finds the calls of a session while the cluster is down.
+    let mut ids = IdQuery::any(&user.client, text);
+    if error.is_none()
+        && let Ok(resolved) = IdQuery::resolve(&user.client, text).await
+    {
+        ids = resolved;
+    }
+
     let extent = match form.scan {
         Some(_) => Extent::all(),
         None => tokio::task::block_in_place(|| {
@@ -137,6 +145,13 @@ pub(super) async fn search(
         })?,
     };
     let is_key = add_matches(&view.tables, text, &ids, &extent, &mut matches).await?;
+
+    for case in ids.cases() {
+        let found = Match::new("Case", case, "");
+        if matches.iter().all(|known| known.url != found.url) {
+            matches.push(found);
+        }
+    }
 
     let exact: Vec<_> = matches
         .iter()
@@ -260,6 +275,9 @@ impl Match {
             "Trace" => ranged("/trace", "id"),
             "Person" => url("/cases", &[("person", name)]),
             "Model" => url("/model", &[("name", name)]),
+            "Subject" if let Ok(fingerprint) = Fingerprint::parse(name) => {
+                format!("/cached-answers/{}", fingerprint.to_hex())
+            }
             "Subject" => url("/entries", &[("subject", name)]),
             _ => ranged("/case", "id"),
         };

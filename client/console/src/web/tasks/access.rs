@@ -227,7 +227,7 @@ async fn closed_requests(
         person: person.map(str::to_owned),
         ..Search::default()
     };
-    let entries = client.find_records(&search).await?.entries;
+    let entries = client.find_in_case(&search).await?.entries;
 
     let records = entries.iter().filter_map(|item| Record::of(&item.entry));
     let answers = records
@@ -268,7 +268,7 @@ impl PersonData {
             person: Some(person.to_owned()),
             ..Search::default()
         };
-        let results = client.find_records(&search).await?;
+        let results = client.find_in_case(&search).await?;
         let entries = results.entries.iter().map(|item| &item.entry);
         let writes = entries.filter(|entry| matches!(entry.body, Body::Write(_)));
         let answers: BTreeSet<_> = writes.map(|entry| &entry.subject).collect();

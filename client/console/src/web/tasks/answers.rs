@@ -324,7 +324,7 @@ async fn search_condition(client: &Client, query: &str) -> anyhow::Result<String
         ]);
     }
 
-    let pages = try_join_all(searches.iter().map(|search| client.find_records(search))).await?;
+    let pages = try_join_all(searches.iter().map(|search| client.find_in_case(search))).await?;
     let fingerprints: BTreeSet<_> = pages
         .iter()
         .flat_map(|page| &page.entries)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use askama::Template;
 use axum::extract::{Query, State};
 use axum::response::Redirect;
-use candor_client::{Client, ErrorCode};
+use candor_client::{CaseMember, Client, ErrorCode};
 use candor_records::settings::Section;
 
 use super::cached::Dated;
@@ -25,6 +25,7 @@ use crate::web::status::Status;
 use crate::web::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
 use crate::web::unit::format_time;
 use crate::web::{Console, Shared};
+use candor_records::names::display_subject;
 
 #[derive(Template)]
 #[template(path = "tasks/retention.html")]
@@ -150,13 +151,22 @@ async fn change_hold(client: Client, form: Fields) -> anyhow::Result<Outcome> {
     };
 
     // This fails unless the case exists: a hold on a mistyped ID would protect nothing.
-    let trail = match client.case_trail(&subject).await {
-        Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {
-            let message = format!("No case has the ID `{id}`. Nothing was changed.");
-            return Err(invalid("id", message));
+    client.flush_gateways().await?;
+    let mut is_held = false;
+    let set = client.cases_of(&subject).await?;
+    let cases = set.members().iter().map(CaseMember::subject);
+    for case in cases.chain([subject.clone()]) {
+        match client.auditlog(&case.to_string()).await {
+            Err(error) if error.error_code() != Some(ErrorCode::UnknownFingerprint) => {
+                return Err(error.into());
+            }
+            Err(_) if set.members().is_empty() => {
+                let message = format!("No case has the ID `{id}`. Nothing was changed.");
+                return Err(invalid("id", message));
+            }
+            trail => is_held |= trail.is_ok_and(|trail| trail.hold().is_some()),
         }
-        trail => trail?,
-    };
+    }
 
     let (change, status, text) = match form.get("action") {
         "set" => {
@@ -169,17 +179,18 @@ async fn change_hold(client: Client, form: Fields) -> anyhow::Result<Outcome> {
         }
         "lift" => {
             let change = client.lift_hold(&subject, &approver, reason.as_deref());
-            match trail.hold() {
-                Some(_) => (
+            if is_held {
+                (
                     change.await?,
                     Status::Ok,
                     format!("The hold on {id} is lifted."),
-                ),
-                None => (
+                )
+            } else {
+                (
                     change.await?,
                     Status::Attention,
                     format!("{id} was not under a hold."),
-                ),
+                )
             }
         }
         _ => {
@@ -196,10 +207,17 @@ async fn change_hold(client: Client, form: Fields) -> anyhow::Result<Outcome> {
     Ok(Outcome {
         status,
         text: format!("{text} Recorded in entry {seq}, by {actor}."),
-        details: vec![(
-            "Erasures that waited for this hold, and must be repeated",
-            waiting,
-        )],
+        details: vec![
+            ("Check this", change.warnings),
+            (
+                "Also changed",
+                change.cases.iter().map(display_subject).collect(),
+            ),
+            (
+                "Erasures that waited for this hold, and must be repeated",
+                waiting,
+            ),
+        ],
     })
 }
 

@@ -4,7 +4,7 @@ use askama::Template;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Redirect;
-use candor_client::{ChangeOptions, Error, RetractionTarget};
+use candor_client::{Error, RetractionTarget};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use candor_records::schema::field;
@@ -40,6 +40,8 @@ struct RetractPage {
     extent: String,
     rows: Vec<Row>,
     unlisted: usize,
+    /// The sentence on the decisions that another run has made too.
+    repeated: Option<String>,
     /// The newest entry that the preview covers.
     last: u64,
     guard: HiddenFields,
@@ -117,6 +119,7 @@ pub(super) async fn page(
             pluralize(preview.case_count(), "case")
         ),
         rows: listed.filter_map(Row::new).collect(),
+        repeated: preview.describe_repeated(),
         unlisted: entries.len().saturating_sub(LISTED_MAX),
         last: entries.last().map_or(0, |entry| entry.seq.0),
         guard: HiddenFields::new(&user),
@@ -144,12 +147,7 @@ pub(super) async fn confirm(
         // Records that arrived since the preview may be the right ones.
         preview.records.retain(|recorded| recorded.seq() <= last);
         client
-            .retract_records(
-                &preview.entries(),
-                &reason,
-                &approver,
-                ChangeOptions::default(),
-            )
+            .retract_previewed(&preview, &reason, &approver)
             .await?;
 
         let count = pluralize(preview.records.len(), "record");

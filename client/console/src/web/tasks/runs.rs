@@ -501,6 +501,7 @@ impl Job {
             return Ok(());
         }
 
+        self.client.extend_holds().await?;
         let cluster = Cluster {
             client: &self.client,
             approver: &self.approver,

@@ -1,5 +1,8 @@
 //! OTLP: decodes the exports of OpenTelemetry's signals, and turns them into records.
 
+use std::sync::Mutex;
+
+use candor_runtime::locked;
 use opentelemetry_proto::tonic::collector::logs::v1::{
     ExportLogsPartialSuccess, ExportLogsServiceResponse,
 };
@@ -9,6 +12,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 
 pub(super) use self::encoding::Encoding;
 use super::{ParsedBatch, shortened};
+use crate::ancestry::Ancestry;
 use crate::metrics::IgnoredTelemetry;
 use crate::price::PriceRule;
 
@@ -37,6 +41,7 @@ pub(crate) enum Signal {
 
 /// The gateway's state that records depend on.
 pub(super) struct ConversionContext<'g> {
+    pub(super) ancestry: &'g Mutex<Ancestry>,
     pub(super) ignored: &'g IgnoredTelemetry,
     pub(super) prices: &'g [PriceRule],
     pub(super) store_content: bool,
@@ -71,7 +76,10 @@ impl Signal {
             Self::Logs => logs::convert(encoding.decode(body)?, context.ignored),
             // Exporters send all signals to one address, and would log an error for each refusal.
             Self::Metrics => Default::default(),
-            Self::Traces => spans::convert(encoding.decode(body)?, context.ignored),
+            Self::Traces => {
+                let export = encoding.decode(body)?;
+                spans::convert(export, context.ignored, &mut locked(context.ancestry))
+            }
         };
 
         let records = drafts.into_iter().map(|mut draft| {

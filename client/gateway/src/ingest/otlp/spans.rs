@@ -5,13 +5,14 @@ use std::collections::HashMap;
 
 use candor_ledger::time::Micros;
 use candor_records::persons;
-use candor_records::schema::{RecordKind, Status};
+use candor_records::schema::{RecordKind, Status, field};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::trace::v1::{Span, status::StatusCode};
 
 use super::attributes::{Attributes, is_word};
 use super::draft::{ARGUMENTS, Draft, INPUT, OUTPUT, RESULT};
 use super::{claude_code, inference, vercel};
+use crate::ancestry::{ANCESTORS_MAX, Ancestry, Seen, SpanKey};
 use crate::json::record_fields;
 use crate::metrics::IgnoredTelemetry;
 
@@ -38,9 +39,6 @@ const VECTOR_STORES: [&str; 8] = [
     "chroma", "lancedb", "marqo", "milvus", "pgvector", "pinecone", "qdrant", "weaviate",
 ];
 
-/// The most ancestors in which a span's person is looked for. Parents may form a cycle.
-const ANCESTORS_MAX: usize = 64;
-
 pub(super) const TRACE_ID_BYTES: usize = 16;
 pub(super) const SPAN_ID_BYTES: usize = 8;
 
@@ -54,7 +52,13 @@ struct ParsedSpan {
 pub(super) fn convert(
     request: ExportTraceServiceRequest,
     ignored: &IgnoredTelemetry,
+    ancestry: &mut Ancestry,
 ) -> (Vec<Draft>, Vec<String>) {
+    ancestry.trim();
+
+    // The spans of one trace may be in several groups, one for each service.
+    let mut keys = Vec::new();
+    let mut skipped = Vec::new();
     let mut drafts = Vec::new();
     let mut rejected = Vec::new();
     for group in request.resource_spans {
@@ -71,9 +75,25 @@ pub(super) fn convert(
             .map(|parsed| ((&parsed.span.trace_id, &parsed.span.span_id), parsed))
             .collect();
         for parsed in &valid {
-            let Some(mut draft) = parsed.draft(&resource) else {
+            let draft = parsed.draft(&resource);
+            let person_link = draft.is_none().then(|| parsed.person_link()).flatten();
+            ancestry.add(
+                parsed.key(),
+                parsed.seen(draft.is_none() && person_link.is_none()),
+            );
+
+            let Some(mut draft) = draft else {
                 ignored.count("traces", resource.word(&["service.name"]));
-                drafts.extend(parsed.person_link());
+                match person_link {
+                    Some(link) => {
+                        keys.push(parsed.key());
+                        drafts.push(link);
+                    }
+                    None if ancestry.has_child(&parsed.key()) => {
+                        skipped.push((parsed.key(), parsed.link_step()));
+                    }
+                    None => {}
+                }
                 continue;
             };
 
@@ -89,12 +109,36 @@ pub(super) fn convert(
                 .map(Attributes::persons)
                 .find(|persons| !persons.is_empty());
             draft.add_persons(persons.unwrap_or_default());
+            keys.push(parsed.key());
             drafts.push(draft);
         }
     }
 
+    for (key, step) in skipped {
+        if ancestry.promote(&key) {
+            keys.push(key);
+            drafts.push(step);
+        }
+    }
+    for (key, draft) in keys.into_iter().zip(&mut drafts) {
+        place(draft, key, ancestry);
+    }
+
     claude_code::add_tool_outcomes(&mut drafts);
     (drafts, rejected)
+}
+
+/// Gives a span the case that its nearest ancestor names, and its nearest recorded ancestor.
+fn place(draft: &mut Draft, key: SpanKey, ancestry: &mut Ancestry) {
+    if let Some(decision) = ancestry.decision(&key) {
+        decision.clone_into(&mut draft.subject);
+    }
+
+    // A span without any recorded ancestor is still no root, and keeps its parent.
+    if let Some(parent) = ancestry.parent(&key) {
+        field::PARENT_SPAN_ID.write(&mut draft.fields, hex::encode(&parent));
+        ancestry.note_child_of((key.0, parent));
+    }
 }
 
 /// Checks that a trace ID or span ID has this length, and is not all zeros.
@@ -170,19 +214,43 @@ impl ParsedSpan {
                 TRACE_ID: trace_id,
             });
 
-        let mut decision = attributes.text(&["candor.decision"]);
+        let mut decision = None;
         if is_claude_code {
             // Its log records are in this case too.
-            decision = decision
-                .or_else(|| resource.text(&["candor.decision"]))
+            decision = resource
+                .text(&["candor.decision"])
                 .or_else(|| attributes.word(&["session.id"]));
         }
         draft.subject = decision.unwrap_or(trace_id);
         Some(draft)
     }
 
+    fn key(&self) -> SpanKey {
+        (self.span.trace_id.clone(), self.span.span_id.clone())
+    }
+
+    fn seen(&self, is_skipped: bool) -> Seen {
+        let parent = &self.span.parent_span_id;
+        Seen {
+            parent: is_id(parent, SPAN_ID_BYTES).then(|| parent.clone()),
+            decision: self.attributes.text(&["candor.decision"]),
+            is_skipped,
+        }
+    }
+
     /// Converts a span that only names a person, for the spans of its trace in other exports.
     fn person_link(&self) -> Option<Draft> {
+        let person = persons::to_value(self.attributes.persons())?;
+        let link = self.bare_draft(RecordKind::PersonLink);
+        Some(link.with_defaults(record_fields! { PERSON: person }))
+    }
+
+    /// Converts a span that only joins the records of earlier exports to their ancestors.
+    fn link_step(&self) -> Draft {
+        self.bare_draft(RecordKind::AgentStep)
+    }
+
+    fn bare_draft(&self, kind: RecordKind) -> Draft {
         let span = &self.span;
         let trace_id = hex::encode(&span.trace_id);
         let has_parent = is_id(&span.parent_span_id, SPAN_ID_BYTES);
@@ -190,17 +258,13 @@ impl ParsedSpan {
             LATENCY_MS: span.end_time_unix_nano.saturating_sub(span.start_time_unix_nano) / 1_000_000,
             OCCURRED: Micros(span.start_time_unix_nano / 1_000).to_string(),
             PARENT_SPAN_ID: has_parent.then(|| hex::encode(&span.parent_span_id)),
-            PERSON: persons::to_value(self.attributes.persons())?,
             SPAN_ID: hex::encode(&span.span_id),
             TRACE_ID: trace_id,
         };
 
-        let mut draft = Draft::new(RecordKind::PersonLink, fields);
-        draft.subject = self
-            .attributes
-            .text(&["candor.decision"])
-            .unwrap_or(trace_id);
-        Some(draft)
+        let mut draft = Draft::new(kind, fields);
+        draft.subject = trace_id;
+        draft
     }
 
     /// Builds the part of the record that depends on the operation.

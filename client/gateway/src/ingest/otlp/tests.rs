@@ -37,6 +37,7 @@ fn logs(events: &[Value]) -> String {
 
 fn parse(signal: Signal, body: &[u8], encoding: Encoding) -> ParsedBatch {
     let context = ConversionContext {
+        ancestry: &Mutex::default(),
         ignored: &IgnoredTelemetry::default(),
         prices: &[],
         store_content: true,
@@ -298,4 +299,51 @@ fn only_the_inner_spans_of_vercels_sdk_are_model_calls() {
     assert_eq!(column(&found, "cost"), "- 0.01 0.01 0.01 - - 0.01");
     assert_eq!(found[1]["requested_tools"][0], found[4]["tool"]);
     assert!(found.iter().all(|record| record["person"] == "ann"));
+}
+
+#[test]
+fn a_span_is_in_its_ancestors_case_and_under_a_recorded_one_in_any_order_of_exports() {
+    let agent = json!({ "gen_ai.operation.name": "invoke_agent", "candor.decision": "claim-8" });
+    let chat = json!({ "gen_ai.operation.name": "chat", "gen_ai.request.model": "m" });
+    let agent = span(1, 0, &agent);
+    let handler = span(2, 1, &json!({ "http.route": "/claims" }));
+    let chat = span(3, 2, &chat);
+
+    let in_claim = ["claim-8 1 under -", "claim-8 3 under 1"];
+    let early = format!("{TRACE} 3 under 2");
+    for (exports, expected) in [
+        (vec![vec![&chat, &handler, &agent]], in_claim.to_vec()),
+        (
+            vec![vec![&agent], vec![&handler], vec![&chat]],
+            in_claim.to_vec(),
+        ),
+        (
+            vec![vec![&chat], vec![&handler, &agent]],
+            vec![&early, "claim-8 1 under -", "claim-8 2 under 1"],
+        ),
+    ] {
+        let context = ConversionContext {
+            ancestry: &Mutex::default(),
+            ignored: &IgnoredTelemetry::default(),
+            prices: &[],
+            store_content: true,
+        };
+        let mut places = Vec::new();
+        for spans in exports {
+            let body = traces(&spans.into_iter().cloned().collect::<Vec<_>>());
+            let batch = Signal::Traces.parse(body.as_bytes(), Encoding::Json, &context);
+            for record in batch.unwrap().records {
+                let fields: Value = serde_json::from_str(&record.record).unwrap();
+                let id = |name: &str| fields[name].as_str().unwrap_or("-").trim_start_matches('0');
+                places.push(format!(
+                    "{} {} under {}",
+                    record.subject,
+                    id("span_id"),
+                    id("parent_span_id")
+                ));
+            }
+        }
+        places.sort();
+        assert_eq!(places, expected);
+    }
 }
