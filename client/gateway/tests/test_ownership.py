@@ -220,41 +220,61 @@ class Property(Traffic):
 
 
 class Tasks(Traffic):
-    def test_a_hold_under_the_id_of_a_session_keeps_its_chat(self):
-        self.start()
-        ann = new_id()
-        session = f"chat-{new_id()}"
-        self.assertNotEqual(attempt(PROGRAM, "hold", "set", session, "--approver=x").returncode, 0)
-        self.ask(ann, [user(new_id())], {"x-session-id": session}, user=ann)
-        self.wait_until_recorded()
-
-        call = next(self.client.find(decision=session, kind="inference"))
-        self.assertIn(self.calls[0].case, call.subject)
-        run("hold", "set", session, "--approver=legal")
-        self.assertIn(self.calls[0].case, run("hold", "list"))
-        erase("--person", ann)
-        self.assertEqual(len(self.readable()), 2)
-
-        self.client.lift_hold(session, approver="legal")
-        self.assertNotIn(self.calls[0].case, run("hold", "list"))
-        erase("--person", ann)
-        self.assertEqual(self.readable(), set())
-
     def test_a_hold_from_before_a_session_warns_and_does_not_hide_its_chat(self):
         self.start()
         ann = new_id()
         session = new_id()
         held = attempt(PROGRAM, "hold", "set", f"decision:{session}", "--approver=legal")
-        self.assertIn("its chat is NOT affected", held.stderr)
+        self.assertIn("protects nothing yet", held.stderr)
         self.ask(ann, [user(new_id())], {"x-session-id": session}, user=ann)
         self.wait_until_recorded()
 
         self.assertIn(self.calls[0].case, run("record", "find", "--decision", session))
-        self.assertEqual(erase(session)["status"], "incomplete")
+        self.assertEqual(erase("--person", ann)["status"], "incomplete")
         run("hold", "lift", session, "--approver=legal")
         self.assertNotIn(session, run("hold", "list"))
+        self.assertEqual(len(self.readable()), 2)
         erase(session)
         self.assertEqual(self.readable(), set())
+
+    def test_a_session_id_that_two_persons_share_asks_for_a_choice_and_a_hold_keeps_both(self):
+        self.start()
+        session = f"chat-{new_id()[:6]}"
+        for person in [new_id(), new_id()]:
+            self.ask(person, [user(new_id())], {"x-session-id": session}, user=person)
+        self.client.add(session, {"reviewer": "u-4", "action": "confirm"}, kind="review")
+
+        out = str(self.folder / "chat.json")
+        order = ["--reason", "request", "--approver", "dpo"]
+        refusals = [attempt(PROGRAM, "evidence", session, "--out", out)]
+        refusals.append(attempt(PROGRAM, "erase", session, *order))
+        self.wait_until_recorded()
+        cases = [call.case.removeprefix("decision:") for call in self.calls]
+        for refusal in refusals:
+            self.assertIn(f"only:{session}, {', '.join(cases)}", refusal.stderr)
+        self.assertEqual(erase(f"only:{session}")["status"], "complete")
+        self.assertEqual(len(self.readable()), 4)
+
+        run("hold", "set", session, "--approver=legal")
+        self.assertEqual([erase(case)["status"] for case in cases], ["incomplete"] * 2)
+        run("hold", "lift", session, "--approver=legal")
+        self.assertEqual([erase(case)["status"] for case in cases], ["complete"] * 2)
+
+    def test_a_killed_gateway_is_named_and_a_hold_keeps_the_call_in_its_journal(self):
+        self.start()
+        ann = new_id()
+        session = f"chat-{new_id()[:6]}"
+        run("hold", "set", f"decision:{session}", "--approver=legal")
+        self.ask("bob", [user(new_id())])
+        # The recorder pauses after each round, so this call is still in the journal.
+        self.ask(ann, [user(new_id())], {"x-session-id": session}, user=ann)
+        self.gateway.kill()
+
+        gaps = erase("--person", ann)["not_covered"]
+        self.assertIn("gateway", [gap["reason"] for gap in gaps])
+        self.gateway.start()
+        self.wait_until_recorded()
+        self.assertEqual(len(self.readable()), 4)
 
     def test_an_officer_holds_reviews_and_erases_the_copies_of_a_conversation(self):
         self.start()
@@ -272,14 +292,14 @@ class Tasks(Traffic):
         self.assertEqual([call.answer in page for call in self.calls], [True, True, True, False])
         self.assertNotIn("Our own rules", page)
 
-        with self.assertWarnsRegex(UserWarning, summary.case):
+        with self.assertWarnsRegex(UserWarning, f"NOT on hold.*{summary.case}"):
             self.client.set_hold(first.case, approver="legal")
-        self.assertEqual(erase(summary.case)["status"], "incomplete")
-        with self.assertWarnsRegex(UserWarning, "lifted from"):
-            self.client.lift_hold(first.case, approver="legal")
+        self.assertNotIn(summary.case, run("hold", "list"))
+        self.client.lift_hold(first.case, approver="legal")
 
         own, other = self.client.preview_erasure(person=ann).candidates
         self.assertEqual([own.entry, other.entry], [summary.seq, strangers.seq])
+        self.assertEqual(own.passage, words.lower())
         self.assertEqual(len(self.readable()), 8)
 
         # The second time, the words that led to the candidates are gone.
