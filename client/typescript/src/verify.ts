@@ -105,12 +105,24 @@ async function run(inputs: Uint8Array[]): Promise<Report> {
 
 /** The module's own list is escaped for display, and cut short. */
 function entriesOf(bytes: Uint8Array): ProvedEntry[] {
-  let file: { format: string; subject: string; tenant: string; entries: { line: string }[] };
+  let file: EvidenceFile & { evidence: EvidenceFile[] };
   try {
     file = JSON.parse(new TextDecoder().decode(bytes));
   } catch {
     return [];
   }
+  const cases = file.format.startsWith("candor.evidence-set.") ? file.evidence : [file];
+  return cases.flatMap(ownEntries);
+}
+
+interface EvidenceFile {
+  format: string;
+  subject: string;
+  tenant: string;
+  entries: { line: string }[];
+}
+
+function ownEntries(file: EvidenceFile): ProvedEntry[] {
   if (!file.format.startsWith("candor.evidence.")) return [];
   const entries = file.entries.map(({ line }): ProvedEntry => JSON.parse(line));
   return entries.filter((entry) => entry.subject === file.subject && entry.tenant === file.tenant);

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use axum::http::Method;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use candor_client::{
-    AnchorOptions, AuditTrail, CaseMember, CaseSet, Client, Error, ErrorCode, EvidenceSet, Search,
+    AnchorOptions, AuditTrail, CaseMember, CaseSet, Client, Error, ErrorCode, EvidenceSet, Gap,
+    Search,
 };
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::fingerprint::name_problem;
@@ -58,6 +59,7 @@ pub(super) fn evidence_operation() -> ApiOperation {
         summary: "Get the evidence of a case",
         description: "Returns a file that proves the case's entries, at most 10,000, to anyone with \
             the trust policy. If the ID stands for several cases of one person, the file has them all. \
+            The header `x-candor-not-covered` names each gateway whose calls may be missing. \
             Needs the right `read`, `audit` or `entries`.",
         example: "",
         takes_key: false,
@@ -253,11 +255,26 @@ struct EvidenceQuery {
 
 /// An evidence file, as `ledger/FORMAT.md` specifies it.
 #[derive(JsonSchema, Serialize)]
-struct Evidence(#[schemars(with = "Map<String, Value>")] String);
+#[serde(transparent)]
+struct Evidence {
+    #[schemars(with = "Map<String, Value>")]
+    file: String,
+    #[serde(skip)]
+    gaps: Vec<Gap>,
+}
 
 impl ResponseBody for Evidence {
+    fn headers(&self) -> HeaderMap {
+        let name = HeaderName::from_static("x-candor-not-covered");
+        let values = self
+            .gaps
+            .iter()
+            .filter_map(|gap| HeaderValue::try_from(gap.to_string()).ok());
+        values.map(|value| (name.clone(), value)).collect()
+    }
+
     fn into_json(self) -> String {
-        self.0
+        self.file
     }
 }
 
@@ -274,14 +291,13 @@ async fn get_evidence(call: ApiCall, query: EvidenceQuery) -> Result<Evidence, P
     let client = &call.client;
     let subject = call.subject()?;
 
-    // The response is the file itself, and has no room for a warning.
-    if let Some(gap) = client.flush_gateways().await?.first()
-        && client.cases_of(&subject).await?.members().is_empty()
-    {
+    let gaps = client.flush_gateways().await?;
+    let set = client.cases_of(&subject).await?;
+    if let (Some(gap), Subject::Decision(_), []) = (gaps.first(), &subject, set.members()) {
         let detail = format!("the ledger has no records about `{subject}`, apart from {gap}");
         return Err(Problem::new(Code::NotFound, detail));
     }
-    check_size(client, &subject, &client.cases_of(&subject).await?).await?;
+    check_size(client, &subject, &set).await?;
 
     let trails = client.trails_to_export(&subject).await;
     let (first, further) = trails.map_err(|error| unknown_case(&subject, error))?;
@@ -289,7 +305,10 @@ async fn get_evidence(call: ApiCall, query: EvidenceQuery) -> Result<Evidence, P
     for trail in further {
         set.push(client.prove_trail(trail, false, Some(&options)).await?);
     }
-    Ok(Evidence(set.render()))
+    Ok(Evidence {
+        file: set.render(),
+        gaps,
+    })
 }
 
 /// Refuses a large case before it is fetched, by the ordinal of its newest record.

@@ -1,6 +1,6 @@
 //! Ties a handler to its description. Both come from the handler's types, so they cannot differ.
 
-use axum::http::{Method, StatusCode, header};
+use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -47,6 +47,11 @@ pub(super) trait ResponseBody: JsonSchema + Serialize + Sized {
         StatusCode::OK
     }
 
+    /// Returns the further headers, for a body that has no room for a remark.
+    fn headers(&self) -> HeaderMap {
+        HeaderMap::new()
+    }
+
     fn into_json(self) -> String {
         serde_json::to_string(&self).expect("invariant: responses have only text as keys")
     }
@@ -79,7 +84,13 @@ impl Declaration {
                     (header::CONTENT_TYPE, "application/json"),
                     (header::CACHE_CONTROL, "no-store"),
                 ];
-                Ok((output.status(), headers, output.into_json()).into_response())
+                Ok((
+                    output.status(),
+                    headers,
+                    output.headers(),
+                    output.into_json(),
+                )
+                    .into_response())
             };
             response.boxed()
         };
