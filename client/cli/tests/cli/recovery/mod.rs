@@ -186,8 +186,10 @@ fn work_and_lose(cluster: &mut Cluster, services: &Services) -> Micros {
         &format!("record add held {hold} --config client.toml"),
     );
 
-    // A witness gets only what the backup holds.
+    // A witness gets only what the backup holds. A file's checkpoint may be later than its entries,
+    // so a further record shows that the backup has that too.
     services.record("witnessed", " --wait-for-witness=10m");
+    services.record("later", " --wait-for-witness=10m");
     drop(processes.pop());
     let lost_at = candor_runtime::now();
 
