@@ -17,19 +17,19 @@ pub(crate) type SpanKey = (Vec<u8>, Vec<u8>);
 
 #[derive(Default)]
 pub(crate) struct Ancestry {
-    spans: HashMap<SpanKey, Known>,
+    spans: HashMap<SpanKey, SpanEntry>,
     oldest_first: VecDeque<SpanKey>,
 }
 
 #[derive(Default)]
-struct Known {
+struct SpanEntry {
     /// `None` for a span that is known only as the parent of a record.
-    seen: Option<Seen>,
+    received: Option<ReceivedSpan>,
     /// Whether a record has it as its parent.
     has_child: bool,
 }
 
-pub(crate) struct Seen {
+pub(crate) struct ReceivedSpan {
     pub(crate) parent: Option<Vec<u8>>,
     /// Its `candor.decision`.
     pub(crate) decision: Option<String>,
@@ -38,8 +38,8 @@ pub(crate) struct Seen {
 }
 
 impl Ancestry {
-    pub(crate) fn add(&mut self, key: SpanKey, seen: Seen) {
-        self.known(key).seen = Some(seen);
+    pub(crate) fn add(&mut self, key: SpanKey, received: ReceivedSpan) {
+        self.entry(key).received = Some(received);
     }
 
     /// Forgets the oldest spans beyond the limit. Call it between two exports.
@@ -53,40 +53,41 @@ impl Ancestry {
     /// Returns the case that a span or its nearest ancestor names.
     pub(crate) fn decision(&self, key: &SpanKey) -> Option<&str> {
         self.lineage(key)
-            .find_map(|(_, seen)| seen?.decision.as_deref())
+            .find_map(|(_, received)| received?.decision.as_deref())
     }
 
     /// Returns the nearest ancestor that has a record, or that may still arrive.
     pub(crate) fn parent(&self, key: &SpanKey) -> Option<Vec<u8>> {
         let mut ancestors = self.lineage(key).skip(1);
-        let (id, _) = ancestors.find(|(_, seen)| seen.is_none_or(|seen| !seen.is_skipped))?;
+        let (id, _) =
+            ancestors.find(|(_, received)| received.is_none_or(|received| !received.is_skipped))?;
         Some(id)
     }
 
     pub(crate) fn note_child_of(&mut self, key: SpanKey) {
-        self.known(key).has_child = true;
+        self.entry(key).has_child = true;
     }
 
     /// Whether a record of an earlier export has this span as its parent.
     pub(crate) fn has_child(&self, key: &SpanKey) -> bool {
-        self.spans.get(key).is_some_and(|known| known.has_child)
+        self.spans.get(key).is_some_and(|entry| entry.has_child)
     }
 
     /// Gives a skipped span a record after all if it leads on to an ancestor or a case, and returns
     /// whether it does.
     pub(crate) fn promote(&mut self, key: &SpanKey) -> bool {
         let leads_on = self.parent(key).is_some() || self.decision(key).is_some();
-        if let Some(seen) = self
+        if let Some(received) = self
             .spans
             .get_mut(key)
-            .and_then(|known| known.seen.as_mut())
+            .and_then(|entry| entry.received.as_mut())
         {
-            seen.is_skipped = !leads_on;
+            received.is_skipped = !leads_on;
         }
         leads_on
     }
 
-    fn known(&mut self, key: SpanKey) -> &mut Known {
+    fn entry(&mut self, key: SpanKey) -> &mut SpanEntry {
         if !self.spans.contains_key(&key) {
             self.oldest_first.push_back(key.clone());
         }
@@ -94,13 +95,16 @@ impl Ancestry {
     }
 
     /// Returns the IDs of a span and its ancestors, up to the first that has not arrived.
-    fn lineage(&self, (trace, id): &SpanKey) -> impl Iterator<Item = (Vec<u8>, Option<&Seen>)> {
+    fn lineage(
+        &self,
+        (trace, id): &SpanKey,
+    ) -> impl Iterator<Item = (Vec<u8>, Option<&ReceivedSpan>)> {
         let find = move |id: &Vec<u8>| {
-            let known = self.spans.get(&(trace.clone(), id.clone()));
-            (id.clone(), known.and_then(|known| known.seen.as_ref()))
+            let entry = self.spans.get(&(trace.clone(), id.clone()));
+            (id.clone(), entry.and_then(|entry| entry.received.as_ref()))
         };
-        std::iter::successors(Some(find(id)), move |(_, seen)| {
-            (*seen)?.parent.as_ref().map(find)
+        std::iter::successors(Some(find(id)), move |(_, received)| {
+            (*received)?.parent.as_ref().map(find)
         })
         .take(ANCESTORS_MAX)
     }

@@ -12,7 +12,7 @@ use opentelemetry_proto::tonic::trace::v1::{Span, status::StatusCode};
 use super::attributes::{Attributes, is_word};
 use super::draft::{ARGUMENTS, Draft, INPUT, OUTPUT, RESULT};
 use super::{claude_code, inference, vercel};
-use crate::ancestry::{ANCESTORS_MAX, Ancestry, Seen, SpanKey};
+use crate::ancestry::{ANCESTORS_MAX, Ancestry, ReceivedSpan, SpanKey};
 use crate::json::record_fields;
 use crate::metrics::IgnoredTelemetry;
 
@@ -79,7 +79,7 @@ pub(super) fn convert(
             let person_link = draft.is_none().then(|| parsed.person_link()).flatten();
             ancestry.add(
                 parsed.key(),
-                parsed.seen(draft.is_none() && person_link.is_none()),
+                parsed.to_received(draft.is_none() && person_link.is_none()),
             );
 
             let Some(mut draft) = draft else {
@@ -229,9 +229,9 @@ impl ParsedSpan {
         (self.span.trace_id.clone(), self.span.span_id.clone())
     }
 
-    fn seen(&self, is_skipped: bool) -> Seen {
+    fn to_received(&self, is_skipped: bool) -> ReceivedSpan {
         let parent = &self.span.parent_span_id;
-        Seen {
+        ReceivedSpan {
             parent: is_id(parent, SPAN_ID_BYTES).then(|| parent.clone()),
             decision: self.attributes.text(&["candor.decision"]),
             is_skipped,
