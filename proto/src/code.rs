@@ -291,6 +291,11 @@ const CLIENT_CODES: &[[&str; 3]] = &[
         "Look up the message's [reason](../../ledger/FORMAT.md#refusals).",
     ],
     [
+        "SEVERAL_CASES",
+        "The ID stands for cases that may be different people's, so nothing was done.",
+        "Give one of the IDs that the message lists. See [IDs](ids.md).",
+    ],
+    [
         "STALE",
         "No node returned a checkpoint that is recent enough, or as recent as one the client \
          has already seen.",
