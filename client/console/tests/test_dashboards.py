@@ -246,7 +246,7 @@ class Dashboards(BrowserTest):
         seq = page.get_by_role("link", name="worker").get_attribute("href").split("=")[1]
         self.assertIn('"agent": "worker"', search(f"#{seq}"))
         until = time.monotonic() + TIMEOUT_S
-        while "cache.write" not in search(fingerprint):
+        while f"Cached answer {fingerprint}" not in search(fingerprint):
             self.assertLess(time.monotonic(), until)
             time.sleep(0.2)
 

@@ -142,7 +142,8 @@ class Recipient(OneMachine):
         verdict = candor.verify(report, policy)
         self.assertIn("shown but NOT proved", verdict.answer)
         self.assertEqual([it.text for it in verdict.unproved_texts if it.label == "User"], SAID)
-        self.assertEqual(verdict.texts[-1].text, f"Noted: {SAID[-1].upper()}")
+        answers = [it.text for it in verdict.texts if it.label.startswith("Assistant")]
+        self.assertEqual(answers[-1], f"Noted: {SAID[-1].upper()}")
         with self.assertRaisesRegex(candor.Unproven, "contents-not-proved"):
             candor.verify(report, policy, require="contents")
 

@@ -19,6 +19,7 @@ import uuid
 import warnings
 from dataclasses import dataclass, field
 from pathlib import Path
+from unittest import mock
 
 import candor
 import httpx
@@ -329,6 +330,9 @@ class Crossing(unittest.TestCase):
     def test_every_verb_means_the_same_records_by_every_name_whatever_has_happened(self):
         self.enterContext(warnings.catch_warnings())
         warnings.simplefilter("ignore", candor.CandorWarning)
+        # `candor.open` looks for the program there.
+        path = os.path.dirname(PROGRAM) + os.pathsep + os.environ["PATH"]
+        self.enterContext(mock.patch.dict(os.environ, PATH=path))
         model = Scripted()
         self.addCleanup(model.server_close)
         self.addCleanup(model.shutdown)
