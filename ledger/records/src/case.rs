@@ -5,6 +5,7 @@
 //! is due, and the verdict) are added by the module `mandate`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::Entry;
@@ -14,8 +15,8 @@ use crate::label::Label;
 use crate::retraction::Retraction;
 use crate::review::{self, Review};
 use crate::schema::{RecordKind, field};
-use crate::view::Record;
-use crate::{copies, repeats};
+use crate::view::{Record, Revision};
+use crate::{copies, repeats, trials};
 
 /// The number of changes that [`Case::ending`] names, so that it stays one sentence.
 const CHANGES_NAMED_MAX: usize = 3;
@@ -28,6 +29,8 @@ pub(crate) const UNRETURNED: &str = " (the model's own label; its caller got onl
 pub struct Case<'e> {
     entries: BTreeMap<Seq, &'e Entry>,
     retracted: BTreeMap<Seq, Seq>,
+    /// The trials that took no effect, as of the last entry that was pushed.
+    without_effect: OnceLock<BTreeSet<Seq>>,
 }
 
 impl<'e> Case<'e> {
@@ -49,6 +52,37 @@ impl<'e> Case<'e> {
             retraction.apply(&self.entries, &mut self.retracted);
         }
         self.entries.insert(entry.seq, entry);
+        self.without_effect.take();
+    }
+
+    /// Decides which trials took effect by the models' mandates, or by another revision's rules.
+    /// Otherwise only an outcome with a result's own label carries it out.
+    #[doc(hidden)]
+    pub fn set_without_effect(&mut self, records: BTreeSet<Seq>) {
+        self.without_effect = records.into();
+    }
+
+    /// Returns the records from `shadow` or `staging` that took no effect. They decide nothing.
+    #[doc(hidden)]
+    pub fn without_effect(&self) -> &BTreeSet<Seq> {
+        self.without_effect.get_or_init(|| {
+            let records: Vec<_> = self.records().collect();
+            trials::without_effect(&records, |_, _| false)
+        })
+    }
+
+    /// Returns the [records](Self::records), except for those [without effect](Self::without_effect).
+    #[doc(hidden)]
+    pub fn effective_records(&self) -> impl DoubleEndedIterator<Item = Record<'e>> {
+        let without_effect = self.without_effect();
+        self.records()
+            .filter(|record| !without_effect.contains(&record.entry.seq))
+    }
+
+    /// Returns whether the case has decisions or model calls, and none of them took effect.
+    #[doc(hidden)]
+    pub fn is_trial(&self) -> bool {
+        !self.without_effect().is_empty() && !self.effective_records().any(Record::is_model_use)
     }
 
     /// Returns all entries, the retracted ones too, oldest first.
@@ -103,14 +137,19 @@ impl<'e> Case<'e> {
     pub fn models(&self) -> BTreeSet<(&'e str, Option<&'e str>)> {
         self.records()
             .filter(|record| record.is_model_use())
-            .filter_map(Record::model)
+            .flat_map(|record| {
+                let further = record.further_models(Revision::default());
+                record.model().into_iter().chain(further)
+            })
             .map(|model| (model.name, model.version))
             .collect()
     }
 
-    /// Returns the latest decision.
+    /// Returns the latest decision that took effect. One from `shadow` or `staging` did so only if
+    /// an outcome carried it out.
     pub fn decision(&self) -> Option<Record<'e>> {
-        self.records_of(RecordKind::Decision).next_back()
+        self.effective_records()
+            .rfind(|record| record.is_a(RecordKind::Decision))
     }
 
     /// Returns the model's result in the latest decision.
@@ -120,7 +159,7 @@ impl<'e> Case<'e> {
 
     /// Returns every review, oldest first, including those that only a decision states.
     pub fn reviews(&self) -> Vec<Review<'e>> {
-        review::collect(self.records())
+        review::collect(self.effective_records())
     }
 
     /// Returns the reviews of the latest decision, or all of them if there is no decision.
@@ -179,6 +218,11 @@ impl<'e> Case<'e> {
                     "{}{reviews}, then retracted",
                     describe_decision(withdrawn)
                 ));
+            }
+            (None, None) if let Some(trial) = self.records_of(RecordKind::Decision).next_back() => {
+                let environment = trial.get(field::ENVIRONMENT).unwrap_or_default();
+                let result = describe_decision(trial);
+                format!("no decision took effect (in {environment} only: {result}){reviews}")
             }
             (None, None) if reviews.is_empty() && self.retracted.is_empty() => return None,
             (None, None) => format!("no recorded decision{reviews}"),

@@ -5,10 +5,13 @@ use std::cell::Cell;
 
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
+use serde_json::{Map, Value as JsonValue};
 
 use crate::fields::snake_case;
+use crate::schema::{CaptureMethod, field};
 use crate::schemas::personal::CONTENT_DIGESTS;
 use crate::shape::{self, Shape, Text};
+use crate::{json, schema_of};
 
 /// Fields whose digests are keyed elsewhere, or are of something that is not personal.
 const EXEMPT: [&str; 14] = [
@@ -104,6 +107,39 @@ pub fn has_any(names: (&str, &str), fields: &Object) -> bool {
     is_found.get()
 }
 
+/// The fields in which a caller's digest is the key to something that is stored elsewhere.
+pub const REFERENCES: [&str; 6] = [
+    field::EXPLANATION.name(),
+    field::EXPLANATION_REF.name(),
+    field::INPUT_HASH.name(),
+    field::OUTPUT_HASH.name(),
+    field::REFERENCE.name(),
+    field::TRAINING_DATA.name(),
+];
+
+/// Returns those of the [`REFERENCES`] whose value keying would lose. Candor's own digests, which
+/// are SHA3-256 of a record's contents, are not among them.
+pub(crate) fn of_caller(kind: &str, fields: &Map<String, JsonValue>) -> Vec<String> {
+    let text = |name: &str| fields.get(name).and_then(JsonValue::as_str);
+    if text(field::CAPTURE.name()) == Some(CaptureMethod::Gateway.name()) {
+        return Vec::new();
+    }
+
+    let is_callers = |name: &&str| {
+        let Some(digest) = text(name) else {
+            return false;
+        };
+        let is_own = CONTENT_DIGESTS.contains(name) && digest.starts_with("sha3-256:");
+        if is_own || digest.starts_with("hmac-sha3-256:") {
+            return false;
+        }
+        let alone = Map::from_iter([((*name).to_owned(), digest.into())]);
+        has_any((kind, &schema_of(kind)), &json::to_canonical(&alone))
+    };
+    let names = REFERENCES.into_iter().filter(is_callers);
+    names.map(str::to_owned).collect()
+}
+
 fn is_exempt(name: &str) -> bool {
     EXEMPT.contains(&name) || name.ends_with(EXEMPT_SUFFIX)
 }
@@ -182,7 +218,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::{json, schema_of};
 
     /// Returns the paths under which digests were keyed.
     fn keyed(kind: &str, fields: &serde_json::Value, keyed: Keyed) -> Vec<String> {

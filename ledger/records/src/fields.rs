@@ -189,6 +189,12 @@ pub fn is_subject_column(name: &str) -> bool {
     lookup(name).is_some_and(|found| matches!(found.field, "decision" | "event"))
 }
 
+/// Returns the field that an import takes a column for, or else the column's own name.
+#[doc(hidden)]
+pub fn column_field(name: &str) -> &str {
+    lookup(name).map_or(name, |found| found.field)
+}
+
 /// Whether a column of this name holds the time of the event.
 pub fn is_time_column(name: &str) -> bool {
     lookup(name).is_some_and(|found| found.field == "occurred")

@@ -5,6 +5,7 @@
 //! mapped row for [`Intake::from_row`].
 
 use candor_ledger::canonical::Object;
+use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use serde_json::{Map, Value};
 
@@ -12,12 +13,14 @@ use crate::fields::{self, FieldType, field_of};
 use crate::json::{self, Exact, ExactMembers};
 use crate::mapping::convert::{Converted, is_missing};
 use crate::privacy::{AGENT_FIELD, Fields, PrivacyPolicy, Storage, is_identifier};
-use crate::schema::field;
+use crate::schema::{ModelEvent, RecordKind, field};
 use crate::warnings::{NO_ZONE, Warning, about_erasable};
 use crate::{MappedRecord, apply_aliases, typed};
 
+mod notes;
 mod read;
 
+pub use notes::NOTES;
 use read::{Reader, has_form};
 
 /// A record's fields on their way into the ledger.
@@ -120,6 +123,7 @@ impl<'r> Intake<'r> {
             fields,
             given: ExactMembers::new(),
         };
+        intake.note_erasable_fields();
         given.retain(|name, value| {
             intake.fields.erasable.contains_key(name) || intake.is_original(name, value)
         });
@@ -145,7 +149,11 @@ impl<'r> Intake<'r> {
         let is_erasable = |(name, value): (&String, _)| {
             policy.storage(self.reader.kind, name, value) == Storage::Erasable
         };
-        policy.lists_fields() || self.fields.permanent.iter().any(is_erasable)
+        policy.lists_fields()
+            || self.fields.permanent.iter().any(is_erasable)
+            || !policy
+                .kept_digests(self.reader.kind, &self.fields)
+                .is_empty()
     }
 
     /// Divides the fields by a client's own policy.
@@ -214,7 +222,10 @@ impl<'r> Intake<'r> {
             self.fields.erasable.extend(agent);
         }
 
-        self.apply(policy);
+        for note in NOTES {
+            self.fields.permanent.remove(note);
+        }
+        self.apply(&policy.clone().with_digests(false));
         (self.permanent(), json::to_canonical(&self.fields.erasable))
     }
 
@@ -255,6 +266,22 @@ impl<'r> Intake<'r> {
             ));
         }
         warnings
+    }
+
+    /// Warns of a decision that is probably meant as an event of a model.
+    pub fn kind_warning(&self, subject: &Subject) -> Option<Warning> {
+        let is_event = |(name, value): (&String, &Value)| {
+            value.as_str().and_then(ModelEvent::parse).is_some()
+                && field_of(name) == field::MODEL_EVENT.name()
+        };
+        let is_suspect = self.reader.kind == RecordKind::Decision.name()
+            && (matches!(subject, Subject::Model(_)) || self.fields.permanent.iter().any(is_event));
+        is_suspect.then(|| {
+            Warning::new(
+                "this is stored as a decision, so no verdict takes it for an event of a model: \
+                 give a lifecycle event the subject `model:<name>/<version>` and the field `event`",
+            )
+        })
     }
 
     /// Warns of the schema's fields that have become erasable. Call it after [`apply`](Self::apply).
@@ -303,6 +330,21 @@ impl<'r> Intake<'r> {
             && PrivacyPolicy::default().storage(kind, field, value) != Storage::Erasable;
         (!is_valid).then_some(field_type)
     }
+}
+
+/// Returns the kind and the schema of a record. `decision` is the default kind of every way in, so
+/// it gives way if both the subject and a field say that this is an event of a model.
+pub fn kind_and_schema<'r>(
+    subject: &Subject,
+    (kind, schema): (&'r str, &'r str),
+    fields: &ExactMembers,
+) -> (&'r str, &'r str) {
+    let is_default = kind == RecordKind::Decision.name() && schema == "candor.decision/1";
+    let is_event = |name: &String| field_of(name) == field::MODEL_EVENT.name();
+    if is_default && matches!(subject, Subject::Model(_)) && fields.keys().any(is_event) {
+        return (RecordKind::Model.name(), "candor.model/1");
+    }
+    (kind, schema)
 }
 
 fn is_structure(value: &Value) -> bool {

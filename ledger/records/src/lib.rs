@@ -65,6 +65,7 @@ mod time;
 pub mod timeline;
 #[doc(hidden)]
 pub mod transcript;
+mod trials;
 #[doc(hidden)]
 pub mod turn;
 pub mod typed;
@@ -84,7 +85,9 @@ pub use candor_ledger::contents::packing;
 pub use candor_schemas::{Verdict, Violation, schema_of};
 #[cfg(feature = "check")]
 pub use candor_schemas::{check, check_text, compile_schemas};
-pub use fields::{is_known_kind, is_subject_column, is_time_column, unknown_kind_warning};
+pub use fields::{
+    column_field, is_known_kind, is_subject_column, is_time_column, unknown_kind_warning,
+};
 pub use lifecycle::check_model_event;
 pub use mapping::{
     Alternatives, Ambiguity, Columns, MappedRecord, MappedRow, Mapper, Mapping, PRESETS, Source,

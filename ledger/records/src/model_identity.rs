@@ -1,5 +1,7 @@
 //! Which model answered: a provider's own name for it outranks what the caller asked for.
 
+use candor_ledger::entry::{Body, Entry};
+
 use crate::schema::{RecordKind, field};
 use crate::view::{Record, Revision};
 
@@ -107,12 +109,52 @@ impl<'e> Record<'e> {
         Some(ModelIdentity::as_stated(name, stated))
     }
 
-    /// Returns the model versions whose lifecycles bear on the record.
+    /// Returns the names under which the record's model can be approved.
     #[doc(hidden)]
     pub fn model_spellings(self, revision: Revision) -> Vec<VersionedName<'e>> {
         self.model_under(revision)
             .map(ModelIdentity::spellings)
             .unwrap_or_default()
+    }
+
+    /// Returns the models that had a share in a call besides the one that ended it, such as an
+    /// advisor, or one that a fallback replaced.
+    #[doc(hidden)]
+    pub fn further_models(self, revision: Revision) -> Vec<ModelIdentity<'e>> {
+        let Some(requested) = self.get(field::MODEL).filter(|_| revision >= Revision::V5) else {
+            return Vec::new();
+        };
+        let stated = self.get(field::MODEL_VERSION);
+        self.further_names()
+            .map(|name| ModelIdentity::of_call(requested, stated, Some(name)))
+            .collect()
+    }
+
+    /// Returns the record's entry once for each further model, as if that one had ended the call.
+    pub(crate) fn with_further_models(self) -> impl Iterator<Item = Entry> {
+        self.further_names().map(move |name| {
+            let mut entry = self.entry.clone();
+            if let Body::RecordAdd(add) = &mut entry.body {
+                let observed = field::OBSERVED_MODEL.name().to_owned();
+                add.record.insert(observed, name.into());
+            }
+            entry
+        })
+    }
+
+    fn further_names(self) -> impl Iterator<Item = &'e str> {
+        let items = self.get(field::CANDOR_MODELS).unwrap_or_default().iter();
+        items.filter_map(|item| item.as_object()?.get("model")?.as_str())
+    }
+
+    /// Returns the model versions whose lifecycles bear on the record.
+    #[doc(hidden)]
+    pub fn all_model_spellings(self, revision: Revision) -> Vec<VersionedName<'e>> {
+        let mut spellings = self.model_spellings(revision);
+        for model in self.further_models(revision) {
+            spellings.extend(model.spellings());
+        }
+        spellings
     }
 }
 

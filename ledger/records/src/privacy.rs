@@ -16,7 +16,7 @@ pub use crate::names::encode_name;
 use crate::names::{self, ACCOUNTABLE};
 use crate::personal::{is_personal_name, is_personal_text, is_personal_value};
 use crate::schema::field;
-use crate::turn;
+use crate::{digests, turn};
 
 mod added;
 
@@ -128,6 +128,7 @@ pub struct PrivacyPolicy {
     /// The program shows [`PrivacyPolicy::warnings`] itself, so the SDK does not log them.
     is_quiet: bool,
     keeps_person_ids: bool,
+    keeps_digests: bool,
 }
 
 impl PrivacyPolicy {
@@ -159,6 +160,22 @@ impl PrivacyPolicy {
     /// Returns what [`with_person_ids`](Self::with_person_ids) has set.
     pub fn keeps_person_ids(&self) -> bool {
         self.keeps_person_ids
+    }
+
+    /// Sets whether a caller's own digest, which the entry has only in keyed form, is also kept
+    /// among the erasable fields.
+    #[must_use]
+    pub fn with_digests(mut self, are_kept: bool) -> Self {
+        self.keeps_digests = are_kept;
+        self
+    }
+
+    /// Returns the permanent fields that are to be kept among the erasable ones too.
+    pub(crate) fn kept_digests(&self, kind: &str, fields: &Fields) -> Vec<String> {
+        if !self.keeps_digests {
+            return Vec::new();
+        }
+        digests::of_caller(kind, &fields.permanent)
     }
 
     /// Whether any custom field is listed as permanent.
@@ -202,6 +219,12 @@ impl PrivacyPolicy {
                 }
             }
         }
+
+        for name in self.kept_digests(kind, fields) {
+            if let Some(value) = fields.permanent.get(&name) {
+                fields.erasable.entry(name).or_insert_with(|| value.clone());
+            }
+        }
     }
 
     /// Decides how a field that starts as permanent is stored.
@@ -238,6 +261,10 @@ impl PrivacyPolicy {
             // A mandate names accountable actors, who may be known by their e-mail addresses.
             ("mandate", Some(_)) if value.get("authorities").is_some() => {
                 all_texts(value, &is_single_line)
+            }
+            // Its keys are results, such as `address_missing`, and not the names of fields.
+            ("mandate", Some(_)) if value.get("outcomes").is_some() => {
+                all_texts(value, &is_permanent_line)
             }
             _ if value
                 .as_str()
@@ -298,13 +325,21 @@ fn is_bookkeeping(name: &str, value: &Value) -> bool {
         field::CANDOR_UNRETURNED,
     ];
     let texts = [field::CANDOR_RULE, field::CANDOR_RUN];
+    let lists = [
+        field::CANDOR_ERASABLE,
+        field::CANDOR_EVALUATIONS,
+        field::CANDOR_MODELS,
+        field::CANDOR_QUALIFIED_TOOLS,
+    ];
     match value {
         Value::Bool(_) => flags.iter().any(|flag| flag.name() == name),
         Value::String(text) => {
             texts.iter().any(|field| field.name() == name)
                 && text.len() <= TEXT_LEN_MAX
-                && is_single_line(text)
-                && !is_personal_text(text)
+                && is_permanent_line(text)
+        }
+        Value::Array(_) => {
+            lists.iter().any(|field| field.name() == name) && all_texts(value, &is_permanent_line)
         }
         _ => name == field::CANDOR_SEEN.name() && value.is_u64(),
     }
@@ -374,6 +409,11 @@ fn is_name(text: &str) -> bool {
 
 fn is_single_line(text: &str) -> bool {
     text.chars().count() <= TEXT_LEN_MAX && !text.chars().any(char::is_control)
+}
+
+/// Whether a text is one line without recognisably personal data.
+pub(crate) fn is_permanent_line(text: &str) -> bool {
+    is_single_line(text) && !is_personal_text(text)
 }
 
 /// Whether a text is a short label, such as `manual review`, and not prose.

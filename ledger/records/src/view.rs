@@ -8,6 +8,7 @@ use candor_ledger::entry::{Body, Entry, RecordAdd};
 use candor_ledger::time::Micros;
 
 use crate::names;
+use crate::privacy::ERASABLE_FIELDS_ROLE;
 pub use crate::schema::value_at;
 use crate::schema::{Field, FieldType, RecordKind, Status, field};
 
@@ -29,10 +30,13 @@ pub enum Revision {
     /// That of release 0.3.0. Labels compare by value, names read as typed, and a review that only a
     /// decision states is shown as such.
     V3,
-    /// The current one. Contents are proved. A term that nobody stated is not required, an attempt
-    /// that no model answered is not judged, and an outcome must agree with its review.
-    #[default]
+    /// That of release 0.4.0. Contents are proved. A term that nobody stated is not required, an
+    /// attempt that no model answered is not judged, and an outcome must agree with its review.
     V4,
+    /// The current one. A trial takes no effect, a mandate can map outcomes to results, and a
+    /// gateway's caller is judged under its own name.
+    #[default]
+    V5,
 }
 
 impl Revision {
@@ -43,6 +47,17 @@ impl Revision {
         }
         names::display(name)
     }
+}
+
+/// The environments in which a model is only tried out, in lower case.
+#[doc(hidden)]
+pub const TRIAL_ENVIRONMENTS: [&str; 2] = ["shadow", "staging"];
+
+/// Returns whether an `environment` is one of [`TRIAL_ENVIRONMENTS`], in any letter case.
+#[doc(hidden)]
+pub fn is_trial_environment(environment: &str) -> bool {
+    let mut names = TRIAL_ENVIRONMENTS.iter();
+    names.any(|name| name.eq_ignore_ascii_case(environment))
 }
 
 /// A record together with its entry.
@@ -77,6 +92,22 @@ impl<'e> Record<'e> {
     /// Returns whether the record is a decision or a model call.
     pub fn is_model_use(self) -> bool {
         self.is_a(RecordKind::Decision) || self.is_a(RecordKind::Inference)
+    }
+
+    /// Returns whether its writer labelled it `shadow` or `staging`. Only its
+    /// [case](crate::case::Case::without_effect) tells whether it took effect all the same.
+    #[doc(hidden)]
+    pub fn is_trial(self) -> bool {
+        self.get(field::ENVIRONMENT)
+            .is_some_and(is_trial_environment)
+    }
+
+    /// Returns whether a field of the schema was recorded, but with a value that is erasable.
+    #[doc(hidden)]
+    pub fn has_erasable(self, name: &str) -> bool {
+        let names = self.get(field::CANDOR_ERASABLE).unwrap_or_default();
+        self.body.content.contains_key(ERASABLE_FIELDS_ROLE)
+            && names.iter().any(|listed| listed.as_str() == Some(name))
     }
 
     /// Returns whether the record is a model call that failed before any model answered, such as
@@ -119,8 +150,10 @@ impl<'e> Record<'e> {
 
     /// Returns each metric of a model's event that states whether it passed.
     pub fn evaluations(self) -> impl Iterator<Item = (&'e str, bool)> {
-        let items = self.get(field::EVALUATIONS).unwrap_or_default();
-        items.iter().filter_map(|item| {
+        let items = self
+            .get(field::EVALUATIONS)
+            .or(self.get(field::CANDOR_EVALUATIONS));
+        items.unwrap_or_default().iter().filter_map(|item| {
             let item = item.as_object()?;
             Some((
                 item.get("metric")?.as_str()?,

@@ -90,7 +90,8 @@ impl Exact {
     }
 
     /// Returns the value as [`super::parse`] gives it.
-    pub(crate) fn to_value(&self) -> Value {
+    #[doc(hidden)]
+    pub fn to_value(&self) -> Value {
         match self {
             Self::Null => Value::Null,
             Self::Bool(flag) => (*flag).into(),

@@ -9,7 +9,7 @@ use candor_ledger::rules::roles::{Role, Roles};
 use candor_ledger::time::Micros;
 
 use super::documents::Document;
-use super::judgement::Answer;
+use super::judgement::{Answer, Finding, Question};
 use super::reading::Reading;
 use super::{Mandate, is_not_after, seconds};
 use crate::json;
@@ -73,6 +73,17 @@ pub(super) struct Objection {
     pub(super) reason: String,
     /// Whether the answer would be "yes" on the word of the decider or an ingester.
     pub(super) is_stated: bool,
+}
+
+impl Objection {
+    pub(super) fn into_finding(self, record: Record<'_>) -> Finding {
+        let question = Question::Approved;
+        let mut finding = Finding::new(question, self.answer, record, &self.cites, self.reason);
+        if self.is_stated {
+            finding.set_as_stated();
+        }
+        finding
+    }
 }
 
 impl Approvals {

@@ -1,7 +1,9 @@
 //! The documents of a model version, which a mandate can require.
 
-use candor_ledger::entry::Entry;
+use candor_ledger::entry::{Body, Entry};
+use candor_ledger::ids::Seq;
 
+use crate::packing::KEY_ROLE;
 use crate::schema::{ModelEvent, RecordKind, field};
 use crate::view::Record;
 
@@ -55,6 +57,19 @@ impl<'e> Document<'e> {
             is_stored: record.body.content.contains_key(DOCUMENT_ROLE),
         };
         (document.is_stored || document.digest.is_some()).then_some(document)
+    }
+
+    /// Returns the entry that erased the stored file, among those of the model version.
+    pub fn erased_in<'l>(self, lifecycle: impl IntoIterator<Item = &'l Entry>) -> Option<Seq> {
+        let stored = [DOCUMENT_ROLE, KEY_ROLE].map(|role| self.record.body.content.get(role));
+        let is_erasure = |entry: &&Entry| {
+            let Body::Erase(erase) = &entry.body else {
+                return false;
+            };
+            stored.iter().flatten().any(|it| it.digest == erase.digest)
+        };
+        let erasure = lifecycle.into_iter().find(is_erasure)?;
+        self.is_stored.then_some(erasure.seq)
     }
 }
 

@@ -11,6 +11,7 @@
 //! A rule that lets one record act on another must be reflected here.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
@@ -24,6 +25,7 @@ use crate::copies::CopyFinder;
 use crate::retraction::is_retraction;
 use crate::review::{Review, ReviewAction};
 use crate::schema::{RecordKind, field};
+use crate::trials::outcome_action;
 use crate::view::Record;
 
 mod classes;
@@ -41,6 +43,9 @@ pub struct GrowingCase {
     latest_uses: Vec<(Micros, Seq)>,
     own_calls: OwnCalls,
     reviews: BTreeSet<Seq>,
+    decisions: BTreeSet<Seq>,
+    /// Those that have an action. Each is judged with all that lies between two decisions.
+    outcomes: BTreeSet<Seq>,
     /// The records before the first stop that state a later time. The last review decides on them.
     dated_after_stop: Vec<Seq>,
     /// The first decision and the first call with each span ID.
@@ -71,8 +76,8 @@ pub struct Extension<'e> {
 }
 
 impl GrowingCase {
-    /// Returns `None` for a case that is always judged as a whole: one with a retraction, or with a
-    /// review that was recorded before its decision.
+    /// Returns `None` for a case that is always judged as a whole: one with a retraction, with a
+    /// decision on trial, or with a review that was recorded before its decision.
     pub fn new(case: &Case<'_>, approvals: &Approvals) -> Option<Self> {
         let is_early = |review: &Review<'_>| {
             let seq = review.record.entry.seq;
@@ -80,7 +85,7 @@ impl GrowingCase {
                 .decision
                 .is_some_and(|decision| decision.entry.seq > seq)
         };
-        if case.entries().any(is_retraction) || case.reviews().iter().any(is_early) {
+        if case.entries().any(needs_whole_case) || case.reviews().iter().any(is_early) {
             return None;
         }
 
@@ -104,7 +109,7 @@ impl GrowingCase {
     /// Takes in the case's next entries, and returns the earlier ones that [`Self::judge`] needs.
     /// After `None`, this value is useless, and the case must be judged as a whole.
     pub fn add(&mut self, added: &[Entry], approvals: &Approvals) -> Option<Vec<Seq>> {
-        if added.iter().any(is_retraction) {
+        if added.iter().any(needs_whole_case) {
             return None;
         }
 
@@ -162,6 +167,12 @@ impl GrowingCase {
 
     fn index(&mut self, record: Record<'_>, class: Class, member: Member) {
         let seq = record.entry.seq;
+        if record.is_a(RecordKind::Decision) {
+            self.decisions.insert(seq);
+        } else if outcome_action(record).is_some() {
+            self.outcomes.insert(seq);
+        }
+
         if record.is_a(RecordKind::Tool) {
             self.tools.push(record);
             if let Some(span) = record.get(field::PARENT_SPAN_ID) {
@@ -228,7 +239,43 @@ impl GrowingCase {
         {
             affected.extend(&self.dated_after_stop);
         }
+
+        // A review or an outcome can raise or end an objection to an earlier outcome.
+        let mut acting = self
+            .reviews
+            .range(start..)
+            .chain(self.outcomes.range(start..));
+        if acting.next().is_some() {
+            let first = self.between_decisions(start).start;
+            affected.extend(self.outcomes.range(first..));
+        }
         self.with_same_calls(&affected)
+    }
+
+    /// Returns the entries from the last decision up to this one, until the next decision.
+    fn between_decisions(&self, seq: Seq) -> Range<Seq> {
+        let first = self.decisions.range(..=seq).next_back();
+        let end = self.decisions.range(Seq(seq.0 + 1)..).next();
+        first.copied().unwrap_or(Seq(0))..end.copied().unwrap_or(Seq(u64::MAX))
+    }
+
+    /// Returns the records on which the findings about the affected outcomes depend.
+    fn around_outcomes(&self) -> BTreeSet<Seq> {
+        let mut needed = BTreeSet::new();
+        for seq in self.affected.intersection(&self.outcomes) {
+            if needed.contains(seq) {
+                continue;
+            }
+            let range = self.between_decisions(*seq);
+            needed.extend(self.decisions.range(range.clone()));
+            needed.extend(self.reviews.range(range.clone()));
+            needed.extend(self.before(range.start));
+            for outcome in self.outcomes.range(range) {
+                needed.insert(*outcome);
+                needed.extend(self.before(*outcome));
+            }
+        }
+        needed
     }
 
     /// Returns the affected records, and those on which their findings depend.
@@ -238,6 +285,7 @@ impl GrowingCase {
         needed.extend(self.before(start));
         needed.extend(self.own_calls.0.values().filter_map(BTreeSet::first));
         needed.extend(self.required_before(start));
+        needed.extend(self.around_outcomes());
 
         let spans = self
             .affected
@@ -340,7 +388,7 @@ impl OwnCalls {
                 let authority = record.get(field::AUTHORITY).map(str::to_owned);
                 let terms = (number, approval_of(&model_use), authority);
                 let calls = self.0.entry(terms).or_default();
-                if model_use.is_step {
+                if model_use.is_step || record.is_trial() {
                     calls.remove(&seq);
                 } else {
                     calls.insert(seq);
@@ -348,6 +396,12 @@ impl OwnCalls {
             }
         }
     }
+}
+
+/// A retraction can reach any earlier record, and an outcome any decision on trial.
+fn needs_whole_case(entry: &Entry) -> bool {
+    let is_trial = |record: Record<'_>| record.is_a(RecordKind::Decision) && record.is_trial();
+    is_retraction(entry) || Record::of(entry).is_some_and(is_trial)
 }
 
 fn is_stop(record: Record<'_>) -> bool {

@@ -5,15 +5,19 @@ use std::collections::BTreeMap;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::Role;
 
+use super::Mandate;
 use super::approvals::Approvals;
 use super::approvals::duties::{Author, Standing};
 use super::judgement::Answer::{self, No, NotEvidenced, Yes};
 use super::judgement::Finding;
 use super::judgement::Question::WithinBounds;
+use super::outcome_map::{carries_out, has_map};
+use super::outcomes::mandates_by_entry;
 use super::uses::{ModelUse, all_deciders};
 use crate::label::Label;
 use crate::review::{self, Review, ReviewAction};
 use crate::schema::{RecordKind, Status, field};
+use crate::trials::outcome_action;
 use crate::view::{Record, Revision, value_text};
 
 /// The words in an outcome's action which say that the decision was not carried out.
@@ -109,6 +113,7 @@ fn ignored_stops(
     let standing =
         |review: &Review<'_>| approvals.standing(Author::of(review.record), Role::Review, &actors);
 
+    let mandates = mandates_by_entry(uses);
     let mut findings = Vec::new();
     let mut state = StopState::default();
     let mut upcoming = reviews
@@ -126,14 +131,14 @@ fn ignored_stops(
         let is_dated_after = record.entry.seq < first_stop.record.entry.seq
             && record.occurred() > first_stop.record.occurred()
             && reviews.last().is_some_and(|last| is_stop(&last));
-        match state.independent.or(state.stated) {
-            Some(stop) => findings.extend(judge_after_stop(*record, stop, false)),
-            None if is_dated_after => findings.extend(judge_after_stop(*record, first_stop, false)),
-            None => {
-                let lifted = state.lifted_as_stated;
-                findings.extend(lifted.and_then(|stop| judge_after_stop(*record, stop, true)));
-            }
-        }
+        let earlier = mandates.range(..record.entry.seq).next_back();
+        let mandate = earlier.and_then(|(_, mandate)| *mandate);
+        let judge = |stop, is_lifted| judge_after_stop(*record, stop, mandate, is_lifted);
+        findings.extend(match state.independent.or(state.stated) {
+            Some(stop) => judge(stop, false),
+            None if is_dated_after => judge(first_stop, false),
+            None => state.lifted_as_stated.and_then(|stop| judge(stop, true)),
+        });
     }
     findings
 }
@@ -167,8 +172,23 @@ impl<'r, 'e> StopState<'r, 'e> {
 }
 
 /// Returns the objection to a record that followed a stop, if there is one.
-fn judge_after_stop(record: Record<'_>, stop: &Review<'_>, is_lifted: bool) -> Option<Finding> {
+fn judge_after_stop(
+    record: Record<'_>,
+    stop: &Review<'_>,
+    mandate: Option<&Mandate>,
+    is_lifted: bool,
+) -> Option<Finding> {
     let (answer, what) = match record.kind()? {
+        RecordKind::Outcome if has_map(mandate) => {
+            let action = outcome_action(record)?;
+            if !carries_out(mandate, &action, stop.before.as_ref()?) {
+                return None;
+            }
+            (
+                No,
+                format!("the outcome `{action}` carried the decision out"),
+            )
+        }
         RecordKind::Outcome => judge_outcome(record, stop)?,
         RecordKind::Tool if record.get(field::STATUS) != Some(Status::Refused) => {
             (No, "a tool was called".to_owned())
@@ -193,7 +213,7 @@ fn judge_after_stop(record: Record<'_>, stop: &Review<'_>, is_lifted: bool) -> O
     Some(finding)
 }
 
-/// Returns `None` if the outcome respects the stop.
+/// Judges by the default words. Returns `None` if the outcome respects the stop.
 fn judge_outcome(outcome: Record<'_>, stop: &Review<'_>) -> Option<(Answer, String)> {
     let action = outcome
         .get(field::OUTCOME_ACTION.raw())

@@ -98,7 +98,8 @@ pub fn judge_under(
         return judge_all(revision, case, approvals, approvers, as_of);
     }
 
-    let mut findings = judge_all(revision, &unretracted, approvals, approvers, as_of).findings;
+    let mut judgement = judge_all(revision, &unretracted, approvals, approvers, as_of);
+    let findings = &mut judgement.findings;
     if !findings.is_empty() {
         // A review that was still due counts as missed, or retracting in time would avoid it.
         let mut retracted =
@@ -118,7 +119,7 @@ pub fn judge_under(
         findings.append(&mut retracted);
         findings.sort_by(|left, right| sort_key(left).cmp(&sort_key(right)));
     }
-    Judgement { findings }
+    judgement
 }
 
 /// Returns the violations that a case would have if none of its records were retracted, and that it
@@ -170,7 +171,13 @@ fn judge_all(
     approvers: &[String],
     as_of: Micros,
 ) -> Judgement {
-    let records: Vec<_> = case.iter().filter_map(|entry| Record::of(entry)).collect();
+    let mut records: Vec<_> = case.iter().filter_map(|entry| Record::of(entry)).collect();
+    let mut trials = BTreeSet::new();
+    if revision >= Revision::V5 {
+        trials = approvals.without_effect(&records);
+        records.retain(|record| !trials.contains(&record.entry.seq));
+    }
+
     let index = CaseIndex::new(case, &records, approvals);
     let findings_under = |reading| {
         let judge = Judge {
@@ -189,7 +196,7 @@ fn judge_all(
 
     let mut findings = match revision {
         Revision::V1 => findings_under(Reading::V1),
-        Revision::V2 | Revision::V3 | Revision::V4 => {
+        Revision::V2 | Revision::V3 | Revision::V4 | Revision::V5 => {
             let mut findings = findings_under(Reading::Stated);
             // Without a late record, that reading has believed nothing.
             if records.iter().any(|record| record.is_late()) {
@@ -203,7 +210,10 @@ fn judge_all(
 
     findings.sort_by(|left, right| sort_key(left).cmp(&sort_key(right)));
     findings.dedup();
-    Judgement { findings }
+    Judgement {
+        findings,
+        has_trials: !trials.is_empty(),
+    }
 }
 
 /// Replaces each "yes" that a stricter reading does not confirm with "as stated afterwards". With
@@ -409,6 +419,13 @@ impl<'a> Judge<'a> {
 
     /// Judges the results that a record states about itself: guardrails and the policy's outcome.
     fn check_stated_results(&mut self, record: Record<'_>, bounds: &[&Bound]) {
+        for name in [field::GUARDRAILS.name(), field::POLICY.name()] {
+            if self.revision >= Revision::V5 && record.has_erasable(name) {
+                let reason = format!("`{name}` is erasable, so a failure in it would not show");
+                self.add(WithinBounds, NotEvidenced, record, &[], reason);
+            }
+        }
+
         let outcome = record.field(POLICY_OUTCOME).map(value_text);
         let checks = guardrails(record).map(|(name, verdict)| (Some(name), verdict));
         // `guardrail` is `None` for the policy's outcome.
@@ -441,13 +458,10 @@ impl<'a> Judge<'a> {
             Err(objection) => vec![objection],
         };
         for objection in objections {
-            let cites = &objection.cites;
-            let mut finding =
-                Finding::new(Approved, objection.answer, record, cites, objection.reason);
-            if objection.is_stated {
-                finding.set_as_stated();
-            }
-            self.push(finding);
+            self.push(objection.into_finding(record));
+        }
+        if self.revision >= Revision::V5 {
+            self.check_further_models(model_use);
         }
 
         let Some(approval) = model_use.approval else {
@@ -475,6 +489,23 @@ impl<'a> Judge<'a> {
 
         let reason = format!("{} was approved", describe_model(record, self.revision));
         self.answer_yes_by_default(Approved, model_use, cites, &reason);
+    }
+
+    /// Checks the approval of each model that had a share in a call, besides the one that ended it.
+    fn check_further_models(&mut self, model_use: &ModelUse<'_>) {
+        let approvals = self.approvals;
+        for entry in model_use.record.with_further_models() {
+            let Some(call) = Record::of(&entry) else {
+                continue;
+            };
+            let objections = match approvals.latest(call, model_use.category, self.reading) {
+                Ok(approval) => approvals.objections(call, approval, self.reading),
+                Err(objection) => vec![objection],
+            };
+            for objection in objections {
+                self.push(objection.into_finding(call));
+            }
+        }
     }
 
     fn check_authorised(&mut self, model_use: &ModelUse<'a>, approvers: &[String]) {
@@ -521,8 +552,9 @@ impl<'a> Judge<'a> {
             self.add(Authorised, NotEvidenced, record, cites, reason);
         }
 
-        let actor = &record.entry.actor;
-        let reason = if approval.terms().is_some_and(Mandate::limits_deciders) {
+        let reason = if let Some(mandate) = approval.terms().filter(|it| it.limits_deciders()) {
+            let actor = self.named_decider(record, mandate);
+            let actor = actor.unwrap_or(&record.entry.actor);
             format!("`{approver}` approved, and `{actor}` may decide")
         } else {
             format!("`{approver}` approved, and did not limit who may decide")
@@ -530,17 +562,32 @@ impl<'a> Judge<'a> {
         self.answer_yes_by_default(Authorised, model_use, cites, &reason);
     }
 
+    /// Returns the actor behind a use whom the mandate lets decide: its writer, or else the caller
+    /// for whom the gateway vouches.
+    fn named_decider(&self, record: Record<'a>, mandate: &Mandate) -> Option<&'a str> {
+        let mut actors = vec![record.entry.actor.as_str()];
+        if self.revision >= Revision::V5 {
+            actors.insert(0, record.acting());
+        }
+        actors.into_iter().find(|actor| {
+            let mut named = mandate.authorities_for(record).flat_map(|it| &it.decide);
+            named.any(|name| name == actor)
+        })
+    }
+
     /// Checks that the actors who decided and reviewed may do so under the authority that the
     /// record states, or under any if it states none.
     fn check_authorities(&mut self, record: Record<'a>, mandate: &Mandate, approval: Seq) {
-        let actor = &record.entry.actor;
+        let actor = if self.revision >= Revision::V5 {
+            record.acting()
+        } else {
+            &record.entry.actor
+        };
         let stated = record.get(field::AUTHORITY);
         let applicable = || mandate.authorities_for(record);
         let under = stated.map_or(String::new(), |name| format!(" under `{name}`"));
 
-        if mandate.limits_deciders()
-            && !applicable().any(|authority| authority.decide.contains(actor))
-        {
+        if mandate.limits_deciders() && self.named_decider(record, mandate).is_none() {
             let reason = format!("`{actor}` may not decide{under}");
             self.add(Authorised, No, record, &[approval], reason);
         }
@@ -602,6 +649,11 @@ impl<'a> Judge<'a> {
             .iter()
             .filter(|path| model_use.values(path).is_empty())
         {
+            let is_current = self.revision >= Revision::V5;
+            if is_current && model_use.has_elsewhere(path) {
+                continue;
+            }
+
             let name = path.split('.').next().unwrap_or_default();
             // The schemas of revision 1 lacked these.
             let is_newer = [tenant::KEY_FIELD, tenant::PERSONS_FIELD].contains(&name)
@@ -614,7 +666,9 @@ impl<'a> Judge<'a> {
                 ]
                 .contains(&name);
             let may_be_erasable = fields::type_of(&record.body.kind, name).is_none()
-                || (is_newer && self.reading == Reading::V1);
+                || (is_newer && self.reading == Reading::V1)
+                || (is_current && fields::is_added(&record.body.kind, name))
+                || (is_current && model_use.has_elsewhere(name));
             if record.body.content.contains_key(ERASABLE_FIELDS_ROLE)
                 && (may_be_erasable || name == "explanation")
             {

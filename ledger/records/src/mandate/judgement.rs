@@ -81,6 +81,8 @@ pub struct Finding {
 pub struct Judgement {
     /// The findings, by question and then by entry.
     pub findings: Vec<Finding>,
+    /// Whether the case has trials, which are not judged.
+    pub(super) has_trials: bool,
 }
 
 impl Question {
@@ -343,6 +345,12 @@ impl fmt::Display for Finding {
 impl fmt::Display for Judgement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Governed? {}.", self.rating())?;
+        if self.findings.is_empty() && self.has_trials {
+            return writeln!(
+                f,
+                "  Its decisions and calls are from shadow or staging, and took no effect."
+            );
+        }
         if self.findings.is_empty() {
             return writeln!(f, "  No decision or answered model call is recorded.");
         }

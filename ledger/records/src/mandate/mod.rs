@@ -16,11 +16,13 @@ use crate::{names, typed};
 mod approvals;
 mod documents;
 mod due;
+mod effect;
 mod evidence;
 mod growth;
 mod interventions;
 mod judge;
 mod judgement;
+mod outcome_map;
 mod outcomes;
 mod phrases;
 mod preview;
@@ -39,11 +41,14 @@ pub use approvals::Approvals;
 pub use approvals::duties::Signatures;
 pub use documents::{DOCUMENT_KINDS, DOCUMENT_ROLE, Document, document_title};
 #[doc(hidden)]
+pub use effect::Execution;
+#[doc(hidden)]
 pub use growth::{Extension, GrowingCase};
 pub use judge::{
     judge, judge_under, rests_on_retraction, retracted_violations, retracted_violations_under,
 };
 pub use judgement::{Answer, Finding, Judgement, Question, Rating};
+use outcome_map::OutcomeMap;
 #[doc(hidden)]
 pub use preview::Preview;
 pub use reference::{Histogram, Limit, Reference, Tail};
@@ -77,6 +82,9 @@ pub struct Mandate {
     /// of release 0.1.0 quote that error.
     #[serde(skip)]
     tools: Option<Tools>,
+    /// Read like `tools`.
+    #[serde(skip)]
+    outcomes: Option<OutcomeMap>,
     /// The revision under which it was parsed, and is put into words.
     #[serde(skip)]
     revision: Revision,
@@ -142,8 +150,8 @@ impl Mandate {
         Self::parse_under(Revision::default(), json)
     }
 
-    /// Like [`Mandate::parse`]. Under revision 1, `tools` and `documents` are unknown members, and
-    /// before revision 3 `approvers` is.
+    /// Like [`Mandate::parse`]. Under revision 1, `tools` and `documents` are unknown members,
+    /// before revision 3 `approvers` is, and before revision 5 `outcomes`.
     #[doc(hidden)]
     pub fn parse_under(revision: Revision, json: &Value) -> Result<Self, String> {
         let mut members = json.as_object().ok_or("expected a JSON object")?.clone();
@@ -160,10 +168,16 @@ impl Mandate {
             }
         }
 
+        let mut outcomes = None;
+        if revision >= Revision::V5 {
+            outcomes = members.remove("outcomes");
+        }
+
         let mut mandate =
             Self::deserialize(&Value::Object(members)).map_err(|error| error.to_string())?;
         mandate.revision = revision;
         mandate.tools = tools.as_ref().map(Tools::parse).transpose()?;
+        mandate.outcomes = outcomes.as_ref().map(OutcomeMap::parse).transpose()?;
 
         let documents = documents.as_ref().map(Vec::deserialize).transpose();
         let documents = documents.map_err(|_| "`documents` must be a list of names")?;

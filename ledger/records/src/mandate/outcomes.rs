@@ -1,23 +1,30 @@
-//! Judges whether what followed a review agrees with the result that the review left standing.
+//! Judges whether what followed a decision or its review agrees with the result that stood.
 
 use std::collections::BTreeMap;
 
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::Role;
 
+use super::Mandate;
 use super::approvals::Approvals;
 use super::approvals::duties::{Author, Standing};
 use super::interventions::{HALTED, words};
 use super::judgement::Answer::{self, No, NotEvidenced};
 use super::judgement::Finding;
 use super::judgement::Question::WithinBounds;
+use super::outcome_map::{carries_out, has_map};
 use super::uses::{ModelUse, all_deciders};
 use crate::label::Label;
 use crate::review::{self, Review, ReviewAction};
 use crate::schema::{RecordKind, field};
-use crate::view::{Record, is_not_after, value_text};
+use crate::view::{Record, Revision, is_not_after, value_text};
 
-/// The words of a result or an action that grants a request.
+mod progress;
+
+use progress::Progress;
+
+/// The words of a result or an action that grants a request. Like the other lists, it applies only
+/// under a mandate that maps no outcomes.
 const GRANTING: [&str; 9] = [
     "accept",
     "accepted",
@@ -59,11 +66,13 @@ pub(super) fn objections(
     approvals: &Approvals,
 ) -> Vec<Finding> {
     let reviews = review::collect(records.iter().copied());
-    if uses.is_empty() || reviews.is_empty() {
+    let follows_result = approvals.revision() >= Revision::V5;
+    if uses.is_empty() || (reviews.is_empty() && !follows_result) {
         return Vec::new();
     }
 
     let deciders = all_deciders(uses);
+    let mandates = mandates_by_entry(uses);
     let mut by_seq = BTreeMap::<Seq, Vec<_>>::new();
     for review in reviews.iter().filter(|review| review.action.is_some()) {
         // One that reached the ledger first takes effect with its decision.
@@ -79,9 +88,13 @@ pub(super) fn objections(
     let mut unreviewed = Vec::new();
     let mut rulings = Rulings::default();
     let mut last_change = Seq(0);
+    let mut progress = Progress::default();
     for record in records {
         let seq = record.entry.seq;
-        if record.is_a(RecordKind::Outcome) {
+        if record.is_a(RecordKind::Outcome) && follows_result {
+            let mandate = mandates.range(..seq).next_back().and_then(|(_, it)| *it);
+            progress.add_outcome(*record, rulings.latest(), mandate);
+        } else if record.is_a(RecordKind::Outcome) {
             findings.extend(
                 rulings
                     .binding()
@@ -95,6 +108,7 @@ pub(super) fn objections(
                     .and_then(|review| judge_decision(*record, review)),
             );
             last_change = seq;
+            findings.extend(std::mem::replace(&mut progress, Progress::of(*record)).finish());
         }
 
         for review in by_seq.remove(&seq).unwrap_or_default() {
@@ -106,6 +120,7 @@ pub(super) fn objections(
             } else {
                 apply(&mut rulings.stated, review);
             }
+            progress.add_review(rulings.latest(), standing == Standing::Independent);
 
             unreviewed.extend(judge_view(review, last_change));
             if review.is_override() {
@@ -114,15 +129,33 @@ pub(super) fn objections(
         }
     }
 
+    findings.extend(progress.finish());
     findings.append(&mut unreviewed);
     findings
 }
 
+/// Returns the mandate of each decision, or of each answered call if the case has no decision.
+pub(super) fn mandates_by_entry<'a>(uses: &[ModelUse<'a>]) -> BTreeMap<Seq, Option<&'a Mandate>> {
+    let is_decision = |model_use: &ModelUse<'_>| model_use.record.is_a(RecordKind::Decision);
+    let has_decision = uses.iter().any(is_decision);
+    let mut mandates = BTreeMap::new();
+    for model_use in uses {
+        if model_use.is_answered && is_decision(model_use) == has_decision {
+            let terms = model_use.terms().map(|(_, terms)| terms);
+            mandates.insert(model_use.record.entry.seq, terms);
+        }
+    }
+    mandates
+}
+
 impl<'r, 'e> Rulings<'r, 'e> {
+    fn latest(&self) -> Option<&'r Review<'e>> {
+        self.independent.or(self.stated)
+    }
+
     /// What follows a stop has rules of its own.
     fn binding(&self) -> Option<&'r Review<'e>> {
-        self.independent
-            .or(self.stated)
+        self.latest()
             .filter(|review| review.action != Some(ReviewAction::Stop))
     }
 
@@ -158,9 +191,20 @@ fn describe(review: &Review<'_>) -> String {
     }
 }
 
+/// The rule of revision 4, which compares every outcome after a review.
 fn judge_outcome(outcome: Record<'_>, review: &Review<'_>) -> Option<Finding> {
     let action = value_text(outcome.get(field::OUTCOME_ACTION.raw())?);
     let answer = contradiction(&action, review)?;
+    Some(against_review(outcome, &action, review, answer))
+}
+
+/// Objects that an outcome differs from the result which a review left standing.
+fn against_review(
+    outcome: Record<'_>,
+    action: &str,
+    review: &Review<'_>,
+    answer: Answer,
+) -> Finding {
     let reason = match answer {
         No => format!("{}, but the outcome is `{action}`", describe(review)),
         _ => format!(
@@ -176,7 +220,20 @@ fn judge_outcome(outcome: Record<'_>, review: &Review<'_>) -> Option<Finding> {
             .clone_into(&mut finding.reason);
         finding.set_as_stated();
     }
-    Some(finding)
+    finding
+}
+
+/// Returns whether an outcome carries out a result. Without a map, the default words count too.
+pub(super) fn agrees(mandate: Option<&Mandate>, action: &Label<'_>, result: &Label<'_>) -> bool {
+    if carries_out(mandate, action, result) {
+        return true;
+    }
+    if has_map(mandate) {
+        return false;
+    }
+
+    let grants = is_granting(&words(result.as_str()));
+    grants.is_some() && grants == is_granting(&words(action.as_str()))
 }
 
 /// Returns "no" if an action is the very result that was set aside, and "not evidenced" if its words

@@ -81,7 +81,9 @@ impl ReviewState {
 impl<'e> Case<'e> {
     /// Returns what the application and the mandates require, once for each use and kind.
     pub fn requirements(&self, approvals: &Approvals) -> Vec<Requirement<'e>> {
-        let records: Vec<_> = self.records().collect();
+        let mut records: Vec<_> = self.records().collect();
+        let trials = approvals.without_effect(&records);
+        records.retain(|record| !trials.contains(&record.entry.seq));
         let evidence = Evidence::new(&records, approvals);
 
         // Stating an earlier time does not escape the mandate that was in force at the recording.

@@ -135,6 +135,7 @@ impl<'a> ModelUse<'a> {
         let mut results = Vec::new();
         for path in &mandate.requires.fields {
             results.push(self.record.field(path).is_some());
+            results.push(self.has_elsewhere(path));
         }
         for role in &mandate.requires.contents {
             results.push(self.record.body.content.contains_key(role));
@@ -167,6 +168,15 @@ impl<'a> ModelUse<'a> {
             .filter_map(|call| call.field(path))
             .map(value_text)
             .collect()
+    }
+
+    /// Returns whether the record or a call has a field that the intake stored in another place.
+    pub(super) fn has_elsewhere(&self, name: &str) -> bool {
+        self.calls.iter().chain([&self.record]).any(|record| {
+            // A URL or a path is stored as `explanation`, which is permanent only then.
+            let is_moved = name == field::EXPLANATION_REF.name() && record.has(field::EXPLANATION);
+            is_moved || record.has_erasable(name)
+        })
     }
 
     /// Returns the values to which a bound applies.

@@ -51,7 +51,7 @@ impl Mandate {
             "No limit is stated."
         };
 
-        vec![
+        let mut terms = vec![
             term("Applies to", category.collect(), "All decisions."),
             term("Valid until", until.collect(), "No end is stated."),
             term("Who may act", authorities, anybody),
@@ -72,7 +72,11 @@ impl Mandate {
                 usual.unwrap_or_default(),
                 "No reference is stated.",
             ),
-        ]
+        ];
+        if let Some(outcomes) = &self.outcomes {
+            terms.push(term("Outcomes", outcomes.in_words(), ""));
+        }
+        terms
     }
 
     /// Returns the limits on results, one sentence for each.

@@ -85,6 +85,18 @@ pub struct RetentionRule {
     pub legacy_sql: Option<String>,
 }
 
+impl RetentionRule {
+    /// Returns whether the rule is meant for the events and documents of models. One for logs is
+    /// not, since a model needs its documents for as long as it is in use.
+    pub fn reaches_models(&self) -> bool {
+        let sql = self.legacy_sql.as_deref().unwrap_or_default();
+        self.kind.as_deref() == Some("model")
+            || self.preset.as_deref() == Some("eu-ai-act-documents")
+            || sql.contains("'model'")
+            || sql.contains("'model:")
+    }
+}
+
 /// When consoles apply the retention rules by themselves.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(default, deny_unknown_fields)]

@@ -13,7 +13,7 @@ use candor_ledger::time::Micros;
 
 use crate::case::Case;
 use crate::json;
-use crate::mandate::{Mandate, Term};
+use crate::mandate::{Approvals, Mandate, Term};
 use crate::packing::{Dependencies, KEY_ROLE};
 use crate::privacy::ERASABLE_FIELDS_ROLE;
 use crate::review::Review;
@@ -82,10 +82,17 @@ const STEP_KINDS_SINCE_V2: [RecordKind; 6] = [
 ];
 
 /// Labels for fields whose names are not self-explanatory.
-const LABELS: [(&str, &str); 15] = [
+const LABELS: [(&str, &str); 19] = [
     (field::ALTERNATIVES.name(), "alternative predictions"),
     (field::ARGS_HASH.name(), "digest of the arguments"),
     (field::AUTHORITY.name(), "on the authority of"),
+    (field::CANDOR_ERASABLE.name(), "stored as erasable content"),
+    (field::CANDOR_EVALUATIONS.name(), "evaluations"),
+    (field::CANDOR_MODELS.name(), "further models that answered"),
+    (
+        field::CANDOR_QUALIFIED_TOOLS.name(),
+        "tools with their namespace",
+    ),
     (field::CANDOR_RULE.name(), "decided by the rule"),
     (field::CANDOR_RUN.name(), "run"),
     (field::CANDOR_SCHEMA.name(), "structured output"),
@@ -174,10 +181,18 @@ impl Timeline<'_> {
         records
     }
 
+    fn case(&self) -> Case<'_> {
+        let mut approvals = Approvals::under(self.revision);
+        for entry in &self.models {
+            approvals.add(entry);
+        }
+        Case::new(self.entries.iter().copied()).under(&approvals)
+    }
+
     /// Returns the timeline as structured data, for custom rendering.
     pub fn chapters(&self) -> Vec<Chapter> {
         let records = self.records();
-        let case = Case::new(self.entries.iter().copied());
+        let case = self.case();
         let erasures = self.erasures();
         let chapter = |heading, is_in: &dyn Fn(&RecordEntry<'_>) -> bool| {
             let records: Vec<_> = records.iter().filter(|item| is_in(item)).collect();
@@ -241,6 +256,11 @@ impl Timeline<'_> {
                 .into_iter()
                 .map(|(seq, first)| (seq, Some(first)));
             mark_copies(&repeats.collect(), &mut chapters);
+        }
+        for step in chapters.iter_mut().flat_map(|chapter| &mut chapter.steps) {
+            if case.without_effect().contains(&step.seq) {
+                step.headline.insert_str(0, "on trial, without effect: ");
+            }
         }
         chapters
     }
@@ -370,7 +390,9 @@ impl Timeline<'_> {
 
     fn erasures(&self) -> Erasures<'_> {
         let mut erasures = Erasures::new();
-        for entry in &self.entries {
+        let has_models = self.revision >= Revision::V5;
+        let models = self.models.iter().filter(|_| has_models);
+        for entry in self.entries.iter().chain(models) {
             if let Body::Erase(erase) = &entry.body {
                 erasures.entry(erase.digest).or_insert((entry.seq, erase));
             }

@@ -3,7 +3,7 @@
 
 use candor_ledger::entry::Model;
 use candor_ledger::ids::Seq;
-use candor_ledger::rules::roles::Role;
+use candor_ledger::rules::roles::{self, Role};
 
 use super::{Approvals, Event};
 use crate::case::Case;
@@ -53,6 +53,18 @@ impl<'a> Author<'a> {
             actor: &record.entry.actor,
             seq: record.entry.seq,
             is_ingested: record.has(field::CAPTURE) && !is_own_buffer,
+        }
+    }
+}
+
+impl<'e> Record<'e> {
+    /// Returns who acted: the caller whom the gateway authenticated, or else the record's writer.
+    /// Anybody could write `gateway_caller`, so it counts only under the gateway's own name.
+    #[doc(hidden)]
+    pub fn acting(self) -> &'e str {
+        match self.get(field::GATEWAY_CALLER) {
+            Some(caller) if self.entry.actor == roles::GATEWAY => caller,
+            _ => &self.entry.actor,
         }
     }
 }
@@ -148,12 +160,12 @@ impl Approvals {
         let former = self.former_approvers.range(at..).next();
         let approvers = former.map_or(approvers, |(_, actors)| actors);
 
-        let is_reserved = self.roles().is_reserved(Role::Approve, at);
+        let has_role = self.roles().holds(actor, Role::Approve, at);
         if !self.roles().permits(actor, Role::Approve, at) {
             let reason = format!("`{actor}` recorded the approval without the role `approve`");
             return Some((self.answer_if_absent(), reason));
         }
-        if is_reserved && (approvers.is_empty() || self.prefers_roles()) {
+        if has_role && (approvers.is_empty() || self.prefers_roles()) {
             return None;
         }
 
@@ -205,7 +217,16 @@ impl Approvals {
             self.standing(event.author(), Role::Approve, &[]) != Standing::Unentitled
         };
         let is_complete = |event: &Event| {
-            let required = event.required_approvers();
+            let mut required = event.required_approvers();
+            // One approver alone cannot drop the need for a second, as in `signatures_in`.
+            if self.revision() >= Revision::V5 {
+                let earlier = lifecycle
+                    .iter()
+                    .filter(|it| it.seq < event.seq && has_role(it));
+                required = earlier
+                    .map(Event::required_approvers)
+                    .fold(required, usize::max);
+            }
             has_role(event)
                 && (required == 1 || signers(lifecycle, event, has_role).len() >= required)
         };

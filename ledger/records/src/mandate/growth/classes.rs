@@ -26,6 +26,7 @@ pub(super) struct Class {
     /// Whether a mandate of the case requires records of its kind.
     pub(super) is_required: bool,
     is_late: bool,
+    is_trial: bool,
     /// What it names, and who made it.
     names: Vec<Option<String>>,
     /// For a use: its approval under each reading, and then those of any version.
@@ -108,6 +109,7 @@ impl Class {
         let mut class = Self {
             is_required,
             is_late: record.is_late(),
+            is_trial: record.is_trial(),
             ..Self::default()
         };
 

@@ -1,0 +1,70 @@
+//! Notes in the entry which of the schema's fields have become erasable.
+//!
+//! A verdict reads only entries. Without these notes, a `purpose` of nine words would count as
+//! missing, and one long name in `evaluations` would hide the failure of every other metric.
+
+use candor_ledger::digest::sha3_256;
+use serde_json::{Value, json};
+
+use super::Intake;
+use crate::fields::field_of;
+use crate::label::Label;
+use crate::privacy::{PrivacyPolicy, is_permanent_line};
+use crate::schema::{RecordKind, field};
+
+/// The names of the notes. They follow from the other fields, so they tell no two records apart.
+pub const NOTES: [&str; 2] = [
+    field::CANDOR_ERASABLE.name(),
+    field::CANDOR_EVALUATIONS.name(),
+];
+
+impl Intake<'_> {
+    /// Call it after the default policy has divided the fields.
+    pub(super) fn note_erasable_fields(&mut self) {
+        let policy = PrivacyPolicy::default();
+        let mut names = Vec::new();
+        let mut results = Vec::new();
+        for (name, value) in &self.fields.erasable {
+            if self.missed_type(name, value, &policy).is_none() {
+                continue;
+            }
+
+            let name = field_of(name);
+            names.push(Value::from(name));
+            if name == field::EVALUATIONS.name() && self.reader.kind == RecordKind::Model.name() {
+                let items = value
+                    .as_array()
+                    .map_or(std::slice::from_ref(value), Vec::as_slice);
+                results.extend(items.iter().filter_map(evaluation_result));
+            }
+        }
+
+        for (note, items) in NOTES.into_iter().zip([names, results]) {
+            if !items.is_empty() {
+                self.fields.permanent.insert(note.to_owned(), items.into());
+            }
+        }
+    }
+}
+
+/// Reduces a measurement to its metric and whether it passed. A name that cannot be permanent gives
+/// way to its digest, so that a later pass of the same metric still ends a failure.
+fn evaluation_result(item: &Value) -> Option<Value> {
+    let stated = match item.get("passed")? {
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    };
+    let passed = Label::new(&stated) == Label::new("true");
+
+    let name = item
+        .get("metric")
+        .and_then(Value::as_str)
+        .unwrap_or_default();
+    let metric = if is_permanent_line(name) && !name.is_empty() {
+        name.to_owned()
+    } else {
+        let [a, b, c, d, ..] = sha3_256(name.as_bytes());
+        format!("metric-{:08x}", u32::from_be_bytes([a, b, c, d]))
+    };
+    Some(json!({"metric": metric, "passed": passed}))
+}
