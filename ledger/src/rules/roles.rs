@@ -25,6 +25,9 @@ pub const SCHEMA: &str = "candor.role/1";
 /// The start of the name of each actor whom a console signs in by their groups.
 pub const SIGN_IN_PREFIX: &str = "sso:";
 
+/// The actor of a gateway's token. Only its records can vouch for a caller.
+pub const GATEWAY: &str = "gateway";
+
 /// A position after every entry, at which [`Roles`] answers for the present.
 pub const NOW: Seq = Seq(u64::MAX);
 
@@ -58,6 +61,12 @@ pub enum Role {
     LiftHold,
     /// Declares expiries, and removes them.
     Expire,
+    /// Lets an invited person erase contents. For anybody else, the right `write` does. It is not in
+    /// [`Role::ALL`].
+    Erase,
+    /// Marks an invited person, who has only the roles that they are granted. Those grants reserve
+    /// nothing, so that an invitation takes no duty from anybody else. It is not in [`Role::ALL`].
+    Invited,
 }
 
 impl Role {
@@ -84,6 +93,8 @@ impl Role {
             Self::Retract => "retract",
             Self::LiftHold => "lift-hold",
             Self::Expire => "expire",
+            Self::Erase => "erase",
+            Self::Invited => "invited",
         }
     }
 
@@ -133,8 +144,10 @@ impl RoleChange {
     pub fn read(record: &Object) -> Option<Self> {
         let text = |name: &str| record.get(name).and_then(Value::as_str);
         let holder = text("holder").filter(|holder| name_problem(holder).is_none())?;
+        let role = text("role")?;
+        let mut of_invited = [Role::Erase, Role::Invited].into_iter();
         let change = Self {
-            role: Role::named(text("role")?)?,
+            role: Role::named(role).or_else(|| of_invited.find(|it| it.name() == role))?,
             holder: holder.to_owned(),
             is_grant: text("action")? == "grant",
         };
@@ -185,6 +198,7 @@ pub struct Tenure<'r> {
 pub struct Roles {
     /// By role and holder.
     entries: BTreeMap<Role, BTreeMap<String, BTreeMap<Seq, RoleEntry>>>,
+    /// The grant that reserved each role.
     first_grants: BTreeMap<Role, Seq>,
 }
 
@@ -210,7 +224,7 @@ impl Roles {
             return;
         };
 
-        if change.is_grant {
+        if change.is_grant && !self.holds(&change.holder, Role::Invited, entry.seq) {
             let first = self.first_grants.entry(change.role).or_insert(entry.seq);
             *first = entry.seq.min(*first);
         }
@@ -224,6 +238,27 @@ impl Roles {
         let holders = self.entries.entry(change.role).or_default();
         let history = holders.entry(change.holder).or_default();
         history.insert(entry.seq, recorded);
+
+        if change.role == Role::Invited {
+            self.find_first_grants();
+        }
+    }
+
+    /// Entries come in any order, so a mark can arrive after the grants that it covers.
+    fn find_first_grants(&mut self) {
+        let mut first_grants = BTreeMap::new();
+        for (role, holders) in &self.entries {
+            for (holder, history) in holders {
+                let reserving = history
+                    .values()
+                    .find(|it| it.is_grant && !self.holds(holder, Role::Invited, it.seq));
+                if let Some(grant) = reserving {
+                    let first = first_grants.entry(*role).or_insert(grant.seq);
+                    *first = grant.seq.min(*first);
+                }
+            }
+        }
+        self.first_grants = first_grants;
     }
 
     /// Returns whether no role was ever granted.
@@ -231,8 +266,14 @@ impl Roles {
         self.first_grants.is_empty()
     }
 
-    /// Returns whether the role was granted to anybody before the entry `at`. It then stays
-    /// reserved, so that revoking it from its last holder does not open it to everybody.
+    /// Returns whether the role is reserved, or an invited person holds it now.
+    pub fn names_anybody(&self, role: Role) -> bool {
+        self.is_reserved(role, NOW) || !self.holders(role).is_empty()
+    }
+
+    /// Returns whether the role was granted before the entry `at`, to anybody but an
+    /// [invited](Role::Invited) person. It then stays reserved, so that revoking it from its last
+    /// holder does not open it to everybody.
     pub fn is_reserved(&self, role: Role, at: Seq) -> bool {
         self.first_grants.get(&role).is_some_and(|seq| *seq < at)
     }
@@ -245,9 +286,10 @@ impl Roles {
             .is_some_and(|(_, latest)| latest.is_grant)
     }
 
-    /// Returns whether the actor held the role, or it was not reserved.
+    /// Returns whether the actor held the role, or it was open to all but invited persons.
     pub fn permits(&self, actor: &str, role: Role, at: Seq) -> bool {
-        !self.is_reserved(role, at) || self.holds(actor, role, at)
+        let is_open = !self.is_reserved(role, at) && !self.holds(actor, Role::Invited, at);
+        is_open || self.holds(actor, role, at)
     }
 
     /// Returns whether an actor's roles allow expiries now. [`Role::Expire`] is never open to all,
@@ -265,10 +307,15 @@ impl Roles {
             .collect()
     }
 
-    /// Returns every tenure, by role, holder and time. A repeated grant starts no new one.
+    /// Returns whether an actor's roles allow erasures now. They limit only invited persons.
+    pub fn may_erase(&self, actor: &str) -> bool {
+        !self.holds(actor, Role::Invited, NOW) || self.holds(actor, Role::Erase, NOW)
+    }
+
+    /// Returns every tenure but those of [`Role::Invited`], by role, holder and time. A repeated grant starts no new one.
     pub fn tenures(&self) -> Vec<Tenure<'_>> {
         let mut tenures = Vec::new();
-        for (role, holders) in &self.entries {
+        for (role, holders) in self.entries.range(..Role::Invited) {
             for (holder, history) in holders {
                 let mut entries = history.values();
                 while let Some(granted) = entries.find(|entry| entry.is_grant) {

@@ -7,7 +7,7 @@ use super::principal::Right::{
 };
 
 /// Each call with the rights that permit it. Any one of them is sufficient.
-pub const CALLS: [(&str, &[Right]); 60] = [
+pub const CALLS: [(&str, &[Right]); 61] = [
     ("/candor.cache.v1.CacheService/get", &[Read]),
     ("/candor.cache.v1.CacheService/batch_get", &[Read]),
     ("/candor.cache.v1.CacheService/get_as_of", &[Audit]),
@@ -26,7 +26,7 @@ pub const CALLS: [(&str, &[Right]); 60] = [
         "/candor.record.v1.RecordService/read_content",
         &[Read, Audit, AuditAll, Anchor, Entries],
     ),
-    ("/candor.record.v1.RecordService/erase", &[Write]),
+    (ERASE, &[Write]),
     ("/candor.record.v1.SearchService/batch_find", SEARCH),
     (
         "/candor.record.v1.TenantService/get_register",
@@ -124,6 +124,7 @@ pub const CALLS: [(&str, &[Right]); 60] = [
         &[Operate, Admin, Audit, Entries],
     ),
     ("/candor.access.v1.AccessService/expire_token", &[Admin]),
+    ("/candor.access.v1.AccessService/set_token_rights", &[Admin]),
     ("/candor.access.v1.AccessService/revoke_tokens", &[Admin]),
     ("/candor.access.v1.AccessService/create_tenant", &[Admin]),
     (
@@ -170,6 +171,9 @@ const SEARCH: &[Right] = &[Read, Audit, AuditAll, Anchor, Entries];
 
 /// The call that adds records.
 pub(crate) const BATCH_ADD: &str = "/candor.record.v1.RecordService/batch_add";
+
+/// Its method for one erasure.
+pub(crate) const ERASE: &str = "/candor.record.v1.RecordService/erase";
 /// The call that stores results, and refreshes them.
 pub(crate) const STORE: &str = "/candor.cache.v1.ResultService/store";
 /// The route for entry bundles, which contain the entries of every tenant.

@@ -58,6 +58,11 @@ pub(super) enum DirectoryChange {
         token_id: String,
         until: String,
     },
+    TokenRights {
+        token_id: String,
+        /// Separated by commas.
+        rights: String,
+    },
 }
 
 /// The result of all changes in the first `size` entries.
@@ -180,6 +185,11 @@ impl Directory {
                 let expiry = self.expiries.entry(token_id).or_insert(until);
                 *expiry = until.min(*expiry);
             }
+            Some(DirectoryChange::TokenRights { token_id, rights }) => {
+                if let Some(issued) = self.issued.get_mut(&token_id) {
+                    issued.line = with_rights(&issued.line, &rights);
+                }
+            }
             None => {}
         }
     }
@@ -201,6 +211,15 @@ impl Directory {
             }
         }
     }
+}
+
+/// Replaces the rights in a token's line, which follow its hash, its tenant and its actor.
+pub(super) fn with_rights(line: &str, rights: &str) -> String {
+    let mut words: Vec<_> = line.split(' ').collect();
+    if let Some(word) = words.get_mut(3) {
+        *word = rights;
+    }
+    words.join(" ")
 }
 
 impl LocalDirectory {

@@ -17,13 +17,14 @@ use candor_proto::access_v1::{
     ExpireTokenRequest, ExpireTokenResponse, GetCallerRequest, GetCallerResponse, Grant,
     ListTenantsRequest, ListTenantsResponse, ListTokensRequest, ListTokensResponse,
     RemoveTenantRequest, RemoveTenantResponse, RevokeTokensRequest, RevokeTokensResponse,
-    SetQuotaRequest, SetQuotaResponse, Tenant, Token, TokenStatus,
+    SetQuotaRequest, SetQuotaResponse, SetTokenRightsRequest, SetTokenRightsResponse, Tenant,
+    Token, TokenStatus,
 };
 use tokio::sync::MutexGuard;
 
 use super::call::Call;
 use super::{Api, convert, sign_in};
-use crate::api::directory::{Directory, DirectoryChange, IssuedToken, newest_change};
+use crate::api::directory::{Directory, DirectoryChange, IssuedToken, newest_change, with_rights};
 use crate::api::principal::{NAME_LEN_MAX, Principal, Right};
 use crate::api::token_expiry;
 use crate::api::tokens::{TOKEN_ID_LEN, TOKENS_MAX, parse_principal};
@@ -216,6 +217,33 @@ impl<E: Env> Api<E> {
 
         let token = Some(self.find_token(&directory, &request.id)?);
         Ok(ExpireTokenResponse { token })
+    }
+
+    async fn set_token_rights(
+        &self,
+        call: &Call,
+        request: SetTokenRightsRequest,
+    ) -> Result<SetTokenRightsResponse, ApiError> {
+        let rights = rights_word("rights", &request.rights)?;
+        let (_guard, mut directory) = self.begin_change().await?;
+        self.find_token(&directory, &request.id)?;
+        let Some(issued) = directory.issued.get(&request.id) else {
+            return Err(ApiError::field(
+                "id",
+                "is in a token file: edit its line there",
+            ));
+        };
+
+        let line = with_rights(&issued.line, &rights);
+        parse_principal(&line).map_err(|problem| ApiError::field("rights", problem))?;
+        if line != issued.line {
+            let token_id = request.id.clone();
+            let change = DirectoryChange::TokenRights { token_id, rights };
+            directory = self.record_change(call, &change).await?;
+        }
+
+        let token = Some(self.find_token(&directory, &request.id)?);
+        Ok(SetTokenRightsResponse { token })
     }
 
     async fn revoke_tokens(
@@ -498,6 +526,19 @@ fn to_grant(principal: &Principal) -> Grant {
     }
 }
 
+/// Spells rights as a line of the token file has them.
+fn rights_word(field: &str, names: &[String]) -> Result<String, ApiError> {
+    let parse = |name: &String| {
+        let unknown = || ApiError::field(field, format!("unknown right `{name}`"));
+        Right::parse(name).map(Right::as_str).ok_or_else(unknown)
+    };
+    let rights: BTreeSet<_> = names.iter().map(parse).collect::<Result<_, _>>()?;
+    if rights.is_empty() {
+        return Err(ApiError::field(field, "expected at least one"));
+    }
+    Ok(Vec::from_iter(rights).join(","))
+}
+
 /// Renders a request as a line of a token file. Each word is checked, so none can add another.
 fn to_token_line(request: &CreateTokenRequest) -> Result<String, ApiError> {
     if request.token_hash.len() != 32 {
@@ -508,24 +549,11 @@ fn to_token_line(request: &CreateTokenRequest) -> Result<String, ApiError> {
     check_name("grant.tenant", &grant.tenant)?;
     check_name("grant.actor", &grant.actor)?;
 
-    let parse = |name: &String| {
-        let unknown = || ApiError::field("grant.rights", format!("unknown right `{name}`"));
-        Right::parse(name).map(Right::as_str).ok_or_else(unknown)
-    };
-    let rights = grant
-        .rights
-        .iter()
-        .map(parse)
-        .collect::<Result<BTreeSet<_>, _>>()?;
-    if rights.is_empty() {
-        return Err(ApiError::field("grant.rights", "expected at least one"));
-    }
-
     let mut words = vec![
         hex::encode(&request.token_hash),
         grant.tenant,
         grant.actor,
-        Vec::from_iter(rights).join(","),
+        rights_word("grant.rights", &grant.rights)?,
     ];
     if let Some(until) = parse_time(grant.expires, "grant.expires")? {
         words.push(format!("until={until}"));
@@ -607,6 +635,7 @@ methods! {
     create_token(CreateTokenRequest) -> CreateTokenResponse;
     list_tokens(ListTokensRequest) -> ListTokensResponse;
     expire_token(ExpireTokenRequest) -> ExpireTokenResponse;
+    set_token_rights(SetTokenRightsRequest) -> SetTokenRightsResponse;
     revoke_tokens(RevokeTokensRequest) -> RevokeTokensResponse;
     create_tenant(CreateTenantRequest) -> CreateTenantResponse;
     list_tenants(ListTenantsRequest) -> ListTenantsResponse;

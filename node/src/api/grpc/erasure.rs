@@ -28,6 +28,8 @@ impl<E: Env> Api<E> {
             approver: request.approver,
         };
         let operation = parse_erasure(&item, FieldPrefix::Call)?;
+        let roles = Box::pin(self.read_roles(call)).await?;
+        self.authorize_role(call, &operation, &roles)?;
         self.load_holds(call).await?;
 
         let options = ProofOptions::new(
@@ -50,6 +52,7 @@ impl<E: Env> Api<E> {
         request: BatchEraseRequest,
     ) -> Result<BatchEraseResponse, ApiError> {
         check_batch_size(request.items.len())?;
+        let roles = Box::pin(self.read_roles(call)).await?;
         self.load_holds(call).await?;
 
         let options = ProofOptions::new(
@@ -62,8 +65,10 @@ impl<E: Env> Api<E> {
         let log = self.log_state();
         let queue = |(number, item): (usize, &EraseItem)| {
             let at = FieldPrefix::Items(number);
-            let operation = (parse_erasure(item, at)?, None);
-            self.queue(call, &log, &item.request_id, operation, options.stage, at)
+            let operation = parse_erasure(item, at)?;
+            self.authorize_role(call, &operation, &roles)?;
+            let submission = (operation, None);
+            self.queue(call, &log, &item.request_id, submission, options.stage, at)
         };
         let queued = request.items.iter().enumerate().map(queue).collect();
 

@@ -5,19 +5,22 @@
 
 use candor_ledger::canonical::{self, Value};
 use candor_ledger::rules::roles::{self, NOW, Role, Roles};
-use candor_ledger::rules::{self, HOLD_KIND, Operation, privileged, settings};
+use candor_ledger::rules::{self, HOLD_KIND, Operation, erasure_request, privileged, settings};
 use candor_proto::record_v1::RecordItem;
 
 use super::Api;
 use super::call::Call;
 use super::convert::parse_entry;
-use crate::api::access::BATCH_ADD;
+use crate::api::access::{BATCH_ADD, ERASE};
 use crate::api::principal::Right;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
 /// Returns whether a record needs a role. Records of most kinds are not even parsed.
 pub(super) fn needs_role(item: &RecordItem) -> bool {
+    if item.kind == erasure_request::KIND {
+        return true;
+    }
     if item.kind != HOLD_KIND && privileged::role(&item.kind, |_| None).is_none() {
         return false;
     }
@@ -29,8 +32,13 @@ pub(super) fn needs_role(item: &RecordItem) -> bool {
 }
 
 fn required_role(operation: &Operation) -> Option<Role> {
-    let Operation::AddRecord(add) = operation else {
-        return None;
+    let add = match operation {
+        Operation::AddRecord(add) if erasure_request::is_request(&add.subject, &add.kind) => {
+            return Some(Role::Erase);
+        }
+        Operation::AddRecord(add) => add,
+        Operation::Erase(_) => return Some(Role::Erase),
+        _ => return None,
     };
     let text = |name: &str| add.record.get(name).and_then(Value::as_str);
     privileged::role(&add.kind, text)
@@ -88,6 +96,15 @@ impl<E: Env> Api<E> {
                 }
                 format!("expiry requires the role `{role}`: {}", remedy(role))
             }
+            Some(Role::Erase) => {
+                if roles.may_erase(actor) {
+                    return Ok(());
+                }
+                format!(
+                    "`{actor}` was not invited to erase: an administrator can allow that on the \
+                     console's page People"
+                )
+            }
             Some(role) if !roles.permits(actor, role, NOW) => {
                 format!(
                     "this requires the role `{role}`, which `{actor}` does not hold: {}",
@@ -98,7 +115,11 @@ impl<E: Env> Api<E> {
         };
 
         let error = ApiError::new(ErrorCode::PermissionDenied, message);
-        self.record_denial(BATCH_ADD, Some(principal), &error);
+        let method = match operation {
+            Operation::Erase(_) => ERASE,
+            _ => BATCH_ADD,
+        };
+        self.record_denial(method, Some(principal), &error);
         Err(error)
     }
 }
