@@ -21,7 +21,7 @@ use crate::strays::EventCounts;
 use crate::{Failure, unreadable};
 
 /// The number of the layout of new reports.
-pub(crate) const LATEST_LAYOUT: u32 = 4;
+pub(crate) const LATEST_LAYOUT: u32 = 5;
 
 /// The maximum size of a report in bytes.
 pub const REPORT_LEN_MAX: usize = EVIDENCE_LEN_MAX;
@@ -362,7 +362,8 @@ impl Bundle {
             1 => Revision::V1,
             2 => Revision::V2,
             3 => Revision::V3,
-            _ => Revision::V4,
+            4 => Revision::V4,
+            _ => Revision::V5,
         }
     }
 

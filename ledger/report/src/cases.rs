@@ -14,6 +14,7 @@ use candor_records::case::Case as FoldedCase;
 use candor_records::findings::Step;
 use candor_records::label::Label;
 use candor_records::mandate::{self, Approvals, Judgement, Rating, ReviewState};
+use candor_records::model_identity::ModelIdentity;
 use candor_records::retraction::is_imported;
 use candor_records::review::Review;
 use candor_records::schema::{ModelEvent, RecordKind, field};
@@ -119,11 +120,20 @@ impl ModelName {
             name: name.to_owned(),
             version: version.map(str::to_owned),
         };
-        record
-            .model_spellings(revision)
-            .into_iter()
-            .map(to_owned)
-            .collect()
+        let spellings = record.all_model_spellings(revision);
+        spellings.into_iter().map(to_owned).collect()
+    }
+
+    /// Like [`Self::spellings`], with a list for each model that had a share in the answer.
+    pub(crate) fn by_model(record: Record<'_>, revision: Revision) -> Vec<Vec<Self>> {
+        let models = record.model_under(revision).into_iter();
+        let models = models.chain(record.further_models(revision));
+        let names = |model: ModelIdentity<'_>| {
+            let spellings = model.spellings().into_iter();
+            let owned = spellings.map(|(name, version)| (name.to_owned(), version.map(Into::into)));
+            owned.map(|key| Self::from_key(&key)).collect()
+        };
+        models.map(names).collect()
     }
 
     /// Returns whether the events of a model version bear on records with this name.
@@ -191,9 +201,10 @@ impl<'b> Selection<'b> {
         } else {
             None
         };
+        let approvals = selection.approvals(bundle.revision());
         let cases = cases.into_iter().map(|(id, case)| Case {
             id,
-            folded: FoldedCase::new(case.entries.iter().copied()),
+            folded: FoldedCase::new(case.entries.iter().copied()).under(&approvals),
             revision: bundle.revision(),
             model,
             zone: bundle.zone(),
@@ -511,8 +522,15 @@ impl<'b> Case<'b> {
             .filter(|record| !self.retracted.contains(&record.entry.seq))
     }
 
-    pub(crate) fn decisions(&self) -> impl Iterator<Item = Record<'b>> {
+    /// Returns those of them that are not trials without effect.
+    pub(crate) fn effective_records(&self) -> impl Iterator<Item = Record<'b>> {
+        let trials = self.folded.without_effect();
         self.unretracted_records()
+            .filter(|record| !trials.contains(&record.entry.seq))
+    }
+
+    pub(crate) fn decisions(&self) -> impl Iterator<Item = Record<'b>> {
+        self.effective_records()
             .filter(|record| record.is_a(RecordKind::Decision))
     }
 
@@ -534,7 +552,8 @@ impl<'b> Case<'b> {
         } else {
             self.folded.decision()
         };
-        newest.or_else(|| self.unretracted_records().chain(self.records()).next())
+        let others = self.effective_records().chain(self.unretracted_records());
+        newest.or_else(|| others.chain(self.records()).next())
     }
 
     /// Returns the reviews that the page shows. Before layout 3, each needed a record of its own.
@@ -564,6 +583,7 @@ impl<'b> Case<'b> {
         match &self.judgement {
             Some(judgement) => Some(judgement.rating()),
             None if self.is_retracted && self.revision >= Revision::V4 => None,
+            None if self.folded.is_trial() => None,
             None if self.has_withheld_approval => Some(Rating::NotEvidenced),
             None => None,
         }

@@ -38,6 +38,12 @@ pub struct Figures {
     pub(crate) violations: Violations,
     pub(crate) retractions: Retractions,
     pub(crate) decisions: Decisions,
+    /// From layout 5 on.
+    #[serde(default, skip_serializing_if = "Trials::is_empty")]
+    pub(crate) trials: Trials,
+    /// From layout 5 on.
+    #[serde(default, skip_serializing_if = "Outcomes::is_empty")]
+    pub(crate) outcomes: Outcomes,
     /// Every spelling of a model, also in retracted cases.
     pub(crate) models: BTreeSet<ModelKey>,
     /// The cases by the name that the page shows, in its order.
@@ -101,6 +107,42 @@ pub(crate) struct Decisions {
     pub(crate) right: usize,
     /// Whether any true result is a value that the model gave.
     pub(crate) has_comparable_truth: bool,
+}
+
+/// The decisions and calls that are labelled `shadow` or `staging`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Trials {
+    pub(crate) without_effect: usize,
+    /// The cases that have no other use.
+    pub(crate) cases: usize,
+    /// The versions without an approval, among the uses without effect.
+    pub(crate) unapproved: Ranking,
+    /// The decisions that an outcome carried out, which count like any other.
+    pub(crate) carried_out: usize,
+}
+
+/// What followed the decisions.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Outcomes {
+    /// The outcomes' actions, by the result that stands. Further results share the name "".
+    pub(crate) by_result: BTreeMap<String, Ranking>,
+    /// The cases whose result a reviewer replaced, and which no outcome carried out.
+    pub(crate) unconfirmed_overrides: usize,
+    pub(crate) harms: Ranking,
+}
+
+impl Trials {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.without_effect == 0 && self.carried_out == 0
+    }
+}
+
+impl Outcomes {
+    fn is_empty(&self) -> bool {
+        self.by_result.is_empty() && self.unconfirmed_overrides == 0 && self.harms.total == 0
+    }
 }
 
 /// Numbers by a name.

@@ -561,6 +561,7 @@ fn tally(selection: &Selection<'_>) -> String {
     let figures = &selection.figures;
     for (count, label) in [
         (figures.retractions.whole_cases, "retracted"),
+        (figures.trials.cases, "labelled shadow or staging"),
         (
             figures.unanswered.saturating_add(figures.unjudged),
             "with nothing to judge",

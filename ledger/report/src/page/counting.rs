@@ -9,7 +9,7 @@ use candor_records::mandate::{Question, Rating, ReviewState};
 use candor_records::review::Review;
 use candor_records::schema::{Field, Json, field};
 use candor_records::timeline::capture_under;
-use candor_records::view::{Record, Revision, value_text};
+use candor_records::view::{Revision, value_text};
 
 use super::exceptions::Violation;
 use super::gaps::open_reason;
@@ -40,6 +40,11 @@ impl Figures {
 
         self.add_shown_models(selection);
         self.decisions.add(selection);
+        if selection.bundle.revision() >= Revision::V5 {
+            let approvals = selection.approvals(selection.bundle.revision());
+            self.trials.add(selection, &approvals);
+            self.outcomes.add(selection, &approvals);
+        }
     }
 
     fn add_case(&mut self, case: &Case<'_>) {
@@ -48,6 +53,7 @@ impl Figures {
         match case.governed() {
             Some(rating) => self.governed.add(rating.name()),
             None if case.is_retracted => self.retractions.whole_cases += 1,
+            None if case.folded.is_trial() => self.trials.cases += 1,
             None if case.is_unanswered() => self.unanswered += 1,
             None => self.unjudged += 1,
         }
@@ -80,8 +86,7 @@ impl Figures {
     fn add_shown_models(&mut self, selection: &Selection<'_>) {
         let has_lifecycle =
             |name: &&ModelName| selection.lifecycles.keys().any(|model| name.covers(model));
-        let shown_name = |record: Record<'_>| {
-            let spellings = ModelName::spellings(record, selection.bundle.revision());
+        let shown_name = |spellings: Vec<ModelName>| {
             spellings
                 .iter()
                 .find(has_lifecycle)
@@ -92,8 +97,9 @@ impl Figures {
         let mut counts: BTreeMap<_, _> = self.cases_by_model.drain(..).collect();
         for case in selection.unretracted_cases() {
             let models: BTreeSet<_> = case
-                .unretracted_records()
+                .effective_records()
                 .filter(|record| case.revision < Revision::V4 || !record.is_unanswered())
+                .flat_map(|record| ModelName::by_model(record, case.revision))
                 .filter_map(shown_name)
                 .collect();
             for model in models {
@@ -161,7 +167,10 @@ impl Retractions {
 
 impl Decisions {
     fn add(&mut self, selection: &Selection<'_>) {
-        let cases = || selection.unretracted_cases();
+        let cases = || {
+            let all = selection.unretracted_cases();
+            all.filter(|case| !case.folded.is_trial())
+        };
         let records: Vec<_> = cases().filter_map(Case::main_record).collect();
         self.cases += records.len();
         for record in &records {

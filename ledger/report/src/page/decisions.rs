@@ -12,8 +12,13 @@ use crate::figures::{Decisions, Ranking};
 
 pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
     let decisions = &selection.figures.decisions;
+    let trials = &selection.figures.trials;
     let Some((first, last)) = decisions.dates else {
-        return page.text("p", "No case counts in this report.");
+        page.text("p", "No case counts in this report.");
+        if !trials.is_empty() {
+            page.text("p", &trials.describe());
+        }
+        return;
     };
 
     let dates = days(
@@ -37,7 +42,17 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
             "Human review",
             describe_reviews(decisions) + &describe_awaiting(decisions),
         ));
-        facts.push(("How it ended", describe_endings(selection)));
+        let ending = if selection.bundle.revision() < Revision::V5 {
+            "How it ended"
+        } else {
+            "Result after review"
+        };
+        facts.push((ending, describe_endings(selection)));
+
+        let outcomes = &selection.figures.outcomes;
+        facts.push(("What followed", outcomes.describe()));
+        facts.push(("Recorded harm", most_frequent(&outcomes.harms)));
+        facts.push(("Trials", trials.describe()));
         if selection.bundle.scope.is_period() {
             facts.push(("Accuracy", accuracy::describe(selection)));
         }
@@ -48,7 +63,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
 }
 
 /// Lists the most frequent values with their counts.
-fn most_frequent(ranking: &Ranking) -> String {
+pub(super) fn most_frequent(ranking: &Ranking) -> String {
     if ranking.has_overflowed {
         return "too many different ones to list".to_owned();
     }

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use candor_ledger::entry::Entry;
+use candor_ledger::entry::{Entry, Subject};
 use candor_records::mandate::{Document, Mandate, Question, document_title};
 use candor_records::schema::{ModelEvent, RecordKind, field};
 use candor_records::view::{Record, Revision};
@@ -121,7 +121,7 @@ fn write_models(page: &mut Html, selection: &Selection<'_>) {
             cell(&format!("{name}, version {version}")),
             number(*cases),
             cell(&describe_approval(selection, &events)),
-            cell(&describe_documents(&events)),
+            cell(&describe_documents(selection, &events)),
         ]
     });
     page.table(
@@ -158,6 +158,7 @@ fn write_models(page: &mut Html, selection: &Selection<'_>) {
 fn list_limits(page: &mut Html, selection: &Selection<'_>) {
     let mut records: Vec<_> = selection
         .unretracted_cases()
+        .filter(|case| !case.folded.is_trial())
         .filter_map(Case::main_record)
         .filter(|record| !record.is_unanswered())
         .collect();
@@ -218,12 +219,30 @@ fn describe_approval(selection: &Selection<'_>, events: &[&Entry]) -> String {
         selection.bundle.revision() < Revision::V4
             || known.accepts(&record.entry.actor, record.entry.seq, &approvers)
     };
-    let Some(latest) = approvals.max_by_key(|record| (counts(record), record.occurred())) else {
+    // One that waits for a second approver leaves the earlier one in force.
+    let is_in_force = |record: &Record<'_>| match &record.entry.subject {
+        Subject::Model(model) if selection.bundle.revision() >= Revision::V5 => {
+            !known.is_void(model, record.entry.seq)
+        }
+        _ => true,
+    };
+    let rank = |record: &Record<'_>| (counts(record), is_in_force(record), record.occurred());
+    let Some(latest) = approvals.max_by_key(rank) else {
         return "No approval is recorded".to_owned();
     };
 
     let approved = day(selection.local(latest.occurred()));
-    let approval = format!("{approved}, by {}", latest.entry.actor);
+    let mut actors = vec![latest.entry.actor.clone()];
+    if let Subject::Model(model) = &latest.entry.subject
+        && selection.bundle.revision() >= Revision::V5
+    {
+        let signed = known.signatures(model, latest.entry.seq, &approvers).actors;
+        if signed.len() > 1 {
+            actors = signed;
+        }
+    }
+
+    let approval = format!("{approved}, by {}", actors.join(" and "));
     if !counts(&latest) {
         format!("{approval}, who was not named as an approver")
     } else if latest.is_late() {
@@ -234,11 +253,18 @@ fn describe_approval(selection: &Selection<'_>, events: &[&Entry]) -> String {
     }
 }
 
-fn describe_documents(events: &[&Entry]) -> String {
-    let titles = events
-        .iter()
-        .filter_map(|entry| Document::of(entry))
-        .map(|document| truncate(&document_title(document.kind), NAME_CHARS_MAX));
+fn describe_documents(selection: &Selection<'_>, events: &[&Entry]) -> String {
+    let title = |document: Document<'_>| {
+        let title = truncate(&document_title(document.kind), NAME_CHARS_MAX);
+        let is_erased = selection.bundle.revision() >= Revision::V5
+            && document.erased_in(events.iter().copied()).is_some();
+        if is_erased {
+            return format!("{title} (erased)");
+        }
+        title
+    };
+    let documents = events.iter().filter_map(|entry| Document::of(entry));
+    let titles = documents.map(title);
     match Vec::from_iter(titles.collect::<BTreeSet<_>>()).as_slice() {
         [] => "None".to_owned(),
         titles => join_first(titles, ITEMS_MAX),
@@ -360,6 +386,11 @@ fn write_fairness_and_drift(page: &mut Html, selection: &Selection<'_>) {
         let failed = count(Some(false));
         let unsettled = count(None);
         let answer = match (passed, failed, unsettled) {
+            (0, 0, 0) if selection.bundle.revision() >= Revision::V5 => {
+                "No saved test covers these cases. One that was run without saving it leaves no \
+                 record."
+                    .to_owned()
+            }
             (0, 0, 0) if selection.bundle.revision() >= Revision::V4 => {
                 "Not tested: no test is set up for these cases.".to_owned()
             }

@@ -26,6 +26,16 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, has_gaps: bool) 
             "Records that showed a violation were retracted in {retracted}."
         ));
     }
+    let retractions = &selection.figures.retractions;
+    if selection.bundle.revision() >= Revision::V5
+        && retractions.records > 0
+        && retractions.with_violation == 0
+    {
+        let records = counted(retractions.records, "record");
+        text.push(format!("The operator retracted {records}."));
+    }
+    let mislabelled = selection.figures.trials.describe_carried_out();
+    text.extend(mislabelled.clone());
     if let Some(expired) = &selection.expired
         && expired.rating().is_some()
     {
@@ -59,7 +69,11 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, has_gaps: bool) 
 
     let class = if has_violations || is_unfair || has_expired_violation {
         "no"
-    } else if lacks_evidence || has_drifted || selection.retractions().is_some() {
+    } else if lacks_evidence
+        || has_drifted
+        || selection.retractions().is_some()
+        || mislabelled.is_some()
+    {
         "not_evidenced"
     } else {
         "yes"
@@ -72,11 +86,15 @@ fn describe_cases(selection: &Selection<'_>) -> String {
 
     let violations = selection.figures.violations;
     let unanswered = selection.figures.unanswered;
-    let total = selection.figures.cases.saturating_sub(unanswered);
+    let trials = selection.figures.trials.cases;
+    let total = selection
+        .figures
+        .cases
+        .saturating_sub(unanswered.saturating_add(trials));
     let cases = counted(total, "case");
     let kept = selection.count(Rating::Yes);
 
-    let sentence = if violations.all > 0 {
+    let mut sentence = if violations.all > 0 {
         format!(
             "{} of {cases} broke {TERMS}. Still open: {}.",
             number(violations.all),
@@ -95,6 +113,10 @@ fn describe_cases(selection: &Selection<'_>) -> String {
         format!("All {cases} kept to {TERMS}.")
     };
 
+    if trials > 0 {
+        let further = counted(trials, "further case");
+        sentence = format!("{sentence} The operator labelled {further} as shadow or staging.");
+    }
     match unanswered {
         0 => sentence,
         _ => format!(

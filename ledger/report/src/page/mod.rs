@@ -15,6 +15,7 @@ use crate::entries::Entries;
 mod accuracy;
 mod counting;
 mod decisions;
+mod effects;
 mod exceptions;
 mod front;
 mod gaps;

@@ -305,6 +305,14 @@ fn describe_verdict(case: &Case<'_>) -> String {
         _ if case.is_retracted => "The operator retracted it as wrongly imported.".to_owned(),
         Some(Rating::Yes) => format!("It kept to {terms}."),
         Some(Rating::AsStated) => format!("It kept to {terms}, but only as stated afterwards."),
+        _ if case.folded.is_trial() => {
+            "It is labelled as a trial that took no effect, and so is not checked.".to_owned()
+        }
+        _ if case.has_withheld_approval && case.revision >= Revision::V5 => {
+            "This file cannot show that, because it leaves out the model's approval and the roles \
+             of staff."
+                .to_owned()
+        }
         _ if case.has_withheld_approval => {
             "This file cannot show that, because the model's approval names staff and is left out."
                 .to_owned()

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_ledger::rules::roles::{NOW, Role, RoleEntry, Roles};
+use candor_ledger::rules::roles::{Role, RoleEntry, Roles};
 use candor_ledger::text::base64;
 use candor_records::mandate::{Judgement, Question};
 use candor_records::timeline::{Step, Timeline, describe_content_under, missing_chapters, seconds};
@@ -125,6 +125,11 @@ fn write_case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     }
     if let Some(judgement) = &case.judgement {
         write_judgement(page, judgement);
+    } else if case.has_withheld_approval && case.revision >= Revision::V5 {
+        page.line(
+            "<p>The model's approval and the roles of staff are left out, so this file cannot show \
+             the answer. The console's own answer is under &quot;Further figures&quot;.</p>",
+        );
     } else if case.has_withheld_approval {
         page.line(
             "<p>The model's approval names staff and is left out, so this file cannot show the \
@@ -403,7 +408,7 @@ pub(super) fn write_approvals(page: &mut Html, selection: &Selection<'_>) {
         ),
     };
     let roles = Roles::of(selection.roles.iter().copied());
-    if !roles.is_reserved(Role::Approve, NOW) {
+    if !roles.names_anybody(Role::Approve) {
         page.text("p class=\"quiet\"", &remark);
     } else if approvers.is_some() {
         let remark = format!("{remark} That applies until the role \"approve\" was first granted.");

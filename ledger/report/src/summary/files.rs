@@ -310,7 +310,7 @@ fn index_endings(matches: &[Entry], is_by_case: bool) -> Vec<Ending> {
         .collect()
 }
 
-/// Ends the answer with the only ending, or else with the first that was overturned.
+/// Ends the answer with the only ending, or else with the first that was changed.
 fn add_endings(summary: &mut Summary, endings: Vec<Ending>) {
     let notable: Vec<_> = endings
         .iter()
@@ -320,7 +320,7 @@ fn add_endings(summary: &mut Summary, endings: Vec<Ending>) {
         [] => None,
         [only] => Some(only.describe()),
         [first, ..] => Some(format!(
-            "{} were overturned or retracted; {}",
+            "{} have a later change, such as a reviewer's override or a retraction; {}",
             notable.len(),
             first.describe()
         )),

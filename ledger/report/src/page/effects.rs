@@ -1,0 +1,132 @@
+//! What took effect: the outcomes that followed the decisions, and the uses that were only trials.
+
+use std::collections::BTreeMap;
+
+use candor_records::label::Label;
+use candor_records::mandate::Approvals;
+use candor_records::schema::{RecordKind, field};
+use candor_records::view::Record;
+
+use super::decisions::most_frequent;
+use super::words::{NAME_CHARS_MAX, counted, number, truncate};
+use crate::cases::Selection;
+use crate::figures::{Outcomes, Trials};
+
+/// The results whose outcomes are listed apart. A score can have as many as there are cases.
+const RESULTS_MAX: usize = 6;
+
+impl Trials {
+    pub(super) fn add(&mut self, selection: &Selection<'_>, approvals: &Approvals) {
+        let mut unapproved = Vec::new();
+        for case in selection.unretracted_cases() {
+            let uses = case.unretracted_records().filter(|it| it.is_model_use());
+            for record in uses.filter(|record| record.is_trial()) {
+                if !case.folded.without_effect().contains(&record.entry.seq) {
+                    self.carried_out += usize::from(record.is_a(RecordKind::Decision));
+                    continue;
+                }
+
+                self.without_effect += 1;
+                if !case.has_withheld_approval && !approvals.has_approval_for(record) {
+                    unapproved.push(describe_model(selection, record));
+                }
+            }
+        }
+        self.unapproved.extend_texts(unapproved.into_iter());
+    }
+
+    /// Returns an empty text if there are none.
+    pub(super) fn describe(&self) -> String {
+        let mut sentences = Vec::new();
+        if self.without_effect > 0 {
+            sentences.push(format!(
+                "The operator labelled {} as shadow or staging, meaning without effect, so no \
+                 other figure counts them.",
+                counted(self.without_effect, "use")
+            ));
+        }
+        if self.unapproved.total > 0 {
+            let versions = most_frequent(&self.unapproved);
+            sentences.push(format!("Not approved: {versions}."));
+        }
+        sentences.extend(self.describe_carried_out());
+        sentences.join(" ")
+    }
+
+    pub(super) fn describe_carried_out(&self) -> Option<String> {
+        (self.carried_out > 0).then(|| {
+            format!(
+                "Outcomes carried out {} labelled as shadow or staging, counted here as real.",
+                counted(self.carried_out, "decision")
+            )
+        })
+    }
+}
+
+fn describe_model(selection: &Selection<'_>, record: Record<'_>) -> String {
+    let shown = |name| truncate(&selection.bundle.display_name(name), NAME_CHARS_MAX);
+    let Some(model) = record.model() else {
+        return "an unnamed model".to_owned();
+    };
+    match model.version {
+        Some(version) => format!("{}, version {}", shown(model.name), shown(version)),
+        None => shown(model.name),
+    }
+}
+
+impl Outcomes {
+    pub(super) fn add(&mut self, selection: &Selection<'_>, approvals: &Approvals) {
+        let short = |label: &Label<'_>| truncate(label.as_str(), NAME_CHARS_MAX);
+        let mut actions = BTreeMap::<String, Vec<String>>::new();
+        let mut harms = Vec::new();
+        for case in selection.unretracted_cases() {
+            let folded = &case.folded;
+            let harm = folded
+                .effective_records()
+                .filter(|record| record.is_a(RecordKind::Outcome))
+                .filter_map(|outcome| outcome.get(field::HARM))
+                .rfind(|harm| *harm != Label::new("false"));
+            harms.extend(harm.as_ref().map(short));
+
+            let Some((result, execution)) = folded.result().zip(folded.execution(approvals)) else {
+                continue;
+            };
+            let is_replaced = folded.prediction().as_ref() != Some(&result);
+            self.unconfirmed_overrides += usize::from(is_replaced && !execution.is_carried_out);
+            if let Some(action) = &execution.action {
+                actions
+                    .entry(short(&result))
+                    .or_default()
+                    .push(short(action));
+            }
+        }
+
+        self.harms.extend_texts(harms.into_iter());
+        for (mut result, actions) in actions {
+            if self.by_result.len() >= RESULTS_MAX && !self.by_result.contains_key(&result) {
+                result.clear();
+            }
+            let ranking = self.by_result.entry(result).or_default();
+            ranking.extend_texts(actions.into_iter());
+        }
+    }
+
+    /// Returns an empty text if no outcome is recorded, and no reviewer replaced a result.
+    pub(super) fn describe(&self) -> String {
+        let mut sentences = Vec::new();
+        for (result, actions) in &self.by_result {
+            let result = match result.as_str() {
+                "" => "other results",
+                result => result,
+            };
+            sentences.push(format!("After {result}: {}.", most_frequent(actions)));
+        }
+        if self.unconfirmed_overrides > 0 {
+            sentences.push(format!(
+                "Changes by a reviewer that no outcome shows to be carried out: {}.",
+                number(self.unconfirmed_overrides)
+            ));
+        }
+        sentences.join(" ")
+    }
+}
