@@ -43,5 +43,6 @@ pub fn relay<'a>(
 pub fn ingested_records(body: &[u8]) -> Result<Vec<PendingRecord>, String> {
     let policy = candor_client::PrivacyPolicy::default();
     let mut warnings = std::collections::BTreeSet::new();
-    crate::ingest::records::parse(body, &policy, &mut warnings).map(|ingested| ingested.records)
+    crate::ingest::records::parse(body, &policy, true, &mut warnings)
+        .map(|ingested| ingested.records)
 }

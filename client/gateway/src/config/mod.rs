@@ -56,6 +56,12 @@ pub struct Settings {
     /// Whether a route that stores contents also stores the vectors of embeddings.
     #[serde(default = "route::enabled")]
     pub(crate) store_embeddings: bool,
+    /// Whether a call's record has the request's numeric parameters, such as the temperature.
+    #[serde(default)]
+    pub(crate) record_parameters: bool,
+    /// Whether a shipped log line with a model and its usage, but no result, is a call.
+    #[serde(default)]
+    pub(crate) ingest_lines_as_calls: bool,
     /// Whether to reject requests whose `Host` is not loopback, unless callers are authenticated.
     #[serde(default)]
     pub(crate) check_host: bool,

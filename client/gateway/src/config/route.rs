@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::http::HeaderName;
 use candor_ledger::fingerprint::name_problem;
+use candor_records::privacy::{PrivacyPolicy, Storage};
 use reqwest::Url;
 use serde::Deserialize;
 
@@ -55,6 +56,12 @@ pub struct RouteSettings {
     pub hardware_class: Option<String>,
     /// The class of decisions that this route's calls belong to.
     pub category: Option<String>,
+    /// The policy that this route's calls are made under.
+    pub policy: Option<String>,
+    /// The purpose of this route's calls.
+    pub purpose: Option<String>,
+    /// The environment of this route's calls, such as `production` or `shadow`.
+    pub environment: Option<String>,
     /// The policy for calls that cannot be recorded immediately.
     #[serde(default)]
     pub recording: Recording,
@@ -181,6 +188,20 @@ impl RouteSettings {
                 && let Some(problem) = name_problem(value)
             {
                 return invalid(key, value, &problem);
+            }
+        }
+
+        for (key, value) in [
+            ("policy", &self.policy),
+            ("purpose", &self.purpose),
+            ("environment", &self.environment),
+        ] {
+            let Some(text) = value.as_deref() else {
+                continue;
+            };
+            let storage = PrivacyPolicy::default().storage("inference", key, &text.into());
+            if text.trim().is_empty() || storage == Storage::Erasable {
+                return invalid(key, text, "must be one to six words, without personal data");
             }
         }
 

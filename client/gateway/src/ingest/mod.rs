@@ -22,6 +22,7 @@ use crate::journal::PendingRecord;
 use crate::providers::Api;
 use crate::proxy::body::{decompress, read_body};
 
+mod call_line;
 mod dead_letters;
 mod litellm;
 mod otlp;
@@ -105,7 +106,8 @@ pub(crate) async fn litellm(State(gateway): State<Arc<Gateway>>, request: Reques
 pub(crate) async fn records(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
     let policy = gateway.client.privacy_policy();
     let mut warnings = BTreeSet::new();
-    let parse = |body: &[u8]| records::parse(body, policy, &mut warnings);
+    let reads_calls = gateway.config.ingest_lines_as_calls;
+    let parse = |body: &[u8]| records::parse(body, policy, reads_calls, &mut warnings);
     let result = ingest(&gateway, "records", request, Transport::Http, parse).await;
     json_response(result, &warnings)
 }

@@ -14,7 +14,9 @@ use candor_records::{
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
-use super::{ParsedBatch, content, dead_letters, derived_subject, digest, parse_objects};
+use super::{
+    ParsedBatch, call_line, content, dead_letters, derived_subject, digest, parse_objects,
+};
 use crate::journal::PendingRecord;
 
 /// The field in which Fluent Bit puts the time at which it read a line.
@@ -27,15 +29,17 @@ const IDENTICAL_LINES: &str = "identical lines are recorded once: if they are se
     each an ID or a more precise time";
 
 /// Converts the lines of a request, and adds what their sender should know to `warnings`.
+/// `reads_calls` is the setting `ingest_lines_as_calls`.
 pub(crate) fn parse(
     body: &[u8],
     policy: &PrivacyPolicy,
+    reads_calls: bool,
     warnings: &mut BTreeSet<String>,
 ) -> Result<ParsedBatch, String> {
     let text = candor_ledger::text::read(body).map_err(|error| error.to_string())?;
     let lines = parse_objects(&text)?.into_iter().zip(exact_lines(&text)?);
     let records: Vec<_> = lines
-        .map(|(line, given)| convert_line(line, given, policy, warnings))
+        .map(|(line, given)| convert_line(line, given, policy, reads_calls, warnings))
         .collect();
 
     // The fields include the digest of the whole line.
@@ -74,6 +78,7 @@ fn convert_line(
     mut line: Map<String, Value>,
     mut given: ExactMembers,
     policy: &PrivacyPolicy,
+    reads_calls: bool,
     warnings: &mut BTreeSet<String>,
 ) -> PendingRecord {
     // Fluent Bit leaves the JSON in this field if no parser is configured.
@@ -108,7 +113,11 @@ fn convert_line(
         given.insert("decision".to_owned(), Exact::Text(subject));
     }
 
-    let kind = if is_record { "decision" } else { "log" };
+    let mut kind = if is_record { "decision" } else { "log" };
+    if reads_calls && call_line::is_call(&line) {
+        kind = "inference";
+        call_line::translate(&mut given);
+    }
     match map_line(given, kind, &id) {
         Ok((record, notes)) => {
             let parsed = ParsedRecord::from_public(&record, policy);
@@ -196,6 +205,7 @@ mod tests {
         parse(
             body.as_bytes(),
             &PrivacyPolicy::default(),
+            true,
             &mut BTreeSet::new(),
         )
         .unwrap()
@@ -220,11 +230,38 @@ mod tests {
     }
 
     #[test]
+    fn a_line_with_usage_and_no_result_is_a_call_with_its_status() {
+        for (status, expected) in [
+            (json!(200), json!(["ok", 200])),
+            (json!("500"), json!(["error", 500])),
+            (json!(504), json!(["timeout", 504])),
+            (json!("timeout"), json!(["timeout", null])),
+        ] {
+            let mut line = json!({"request_id": "r-1", "model_id": "m", "status": status});
+            line["token_count"] = json!({"input": 342, "output": 156});
+            let call = &records(&line.to_string())[0];
+            let fields: Value = serde_json::from_str(&call.record).unwrap();
+            assert_eq!((&*call.subject, &*call.kind), ("decision:r-1", "inference"));
+            assert_eq!(json!([fields["status"], fields["http_status"]]), expected);
+            assert_eq!(fields["tokens"], line["token_count"]);
+
+            line["prediction"] = json!("declined");
+            assert_eq!(records(&line.to_string())[0].kind, "decision");
+        }
+    }
+
+    #[test]
     fn the_sender_of_identical_lines_is_warned() {
         for (second, is_warned) in [("GET /", true), ("GET /other", false)] {
             let body = json!([{ "log": "GET /" }, { "log": second }]).to_string();
             let mut warnings = BTreeSet::new();
-            parse(body.as_bytes(), &PrivacyPolicy::default(), &mut warnings).unwrap();
+            parse(
+                body.as_bytes(),
+                &PrivacyPolicy::default(),
+                true,
+                &mut warnings,
+            )
+            .unwrap();
             assert_eq!(warnings.contains(IDENTICAL_LINES), is_warned);
         }
     }

@@ -1,17 +1,19 @@
 //! Anthropic's Messages API, also as Vertex AI serves it.
 
+use std::collections::BTreeMap;
+
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use candor_records::wire::deltas::{Format, ItemEvent};
 use candor_records::wire::message::{Call, Reply};
 use serde_json::{Value, json};
 
 use super::endpoint::{Endpoint, Operation};
-use super::fields::{Fields as _, sum};
+use super::fields::{Fields as _, record_name, sum};
 use super::history::History;
 use super::openai::{self, OpenAi};
 use super::provider::{Provider, RequestFacts, ResponseFormat, bearer, error_type};
 use super::repeatable::{check_parts, check_settings, is_greedy};
-use super::response::{Output, ParsedResponse};
+use super::response::{Output, ParsedResponse, Progress, Share};
 use super::tools::ToolCall;
 use crate::price::TokenUsage;
 
@@ -26,6 +28,9 @@ const INPUT_BLOCKS: [&str; 8] = [
     "tool_result",
     "tool_use",
 ];
+
+/// The most models in one record, so that it stays within the ledger's limit.
+const MODELS_MAX: usize = 16;
 
 pub(super) struct Anthropic;
 
@@ -148,6 +153,16 @@ fn read_block(index: u64, block: &Value, response: &mut ParsedResponse) {
     match block.kind() {
         "text" => response.add_text(0, block.text("text")),
         "thinking" | "redacted_thinking" => {}
+        // A stream starts under the requested model, and names here the one that takes over.
+        "fallback" if response.progress != Progress::NotStreamed => {
+            if response.shares.len() < MODELS_MAX {
+                let model = response.model.clone();
+                let tokens = TokenUsage::default();
+                response.shares.push(Share { model, tokens });
+            }
+            response.identify(None, block.at("to").text("model"));
+            response.add_output(Output::Unknown);
+        }
         _ if block.has("tool_use_id") => {
             let reply = Reply::read(block);
             response.add_tool_result(reply.id, reply.into());
@@ -169,8 +184,6 @@ fn read_usage(usage: &Value, response: &mut ParsedResponse) {
         [] => std::slice::from_ref(usage),
         steps => steps,
     };
-    let total = |name: &str| sum(steps.iter().map(|step| step.count(name)));
-    let hourly = |step: &Value| step.at("cache_creation").count("ephemeral_1h_input_tokens");
     response.billing.read_figures(usage);
 
     // The fast mode has a price of its own, whatever the tier.
@@ -183,18 +196,55 @@ fn read_usage(usage: &Value, response: &mut ParsedResponse) {
         .billing
         .set_region(region.filter(|region| *region != "not_available"));
 
-    let old = response.tokens;
+    let mut tokens = count_steps(&Vec::from_iter(steps), response.tokens);
+    tokens.reasoning = usage.at("output_tokens_details").count("thinking_tokens");
+    response.count_tokens(tokens);
+    read_shares(usage.list("iterations"), response);
+}
+
+/// Divides the steps among the model that ended the response, those that it replaced, and advisors.
+fn read_shares(steps: &[Value], response: &mut ParsedResponse) {
+    if steps.is_empty() {
+        return;
+    }
+    let fallback = steps.iter().rfind(|step| step.kind() == "fallback_message");
+    response.identify(None, fallback.and_then(|step| step.text("model")));
+
+    let mut by_model = BTreeMap::<_, Vec<_>>::new();
+    for step in steps {
+        let can_differ = fallback.is_some() || step.kind() != "message";
+        let named = step.text("model").and_then(record_name);
+        let model = named.filter(|name| can_differ && Some(name) != response.model.as_ref());
+        if by_model.len() < MODELS_MAX || by_model.contains_key(&model) {
+            by_model.entry(model).or_default().push(step);
+        } else {
+            response.add_gap();
+        }
+    }
+
+    let share = |(model, steps): (_, Vec<_>)| Share {
+        model,
+        tokens: count_steps(&steps, TokenUsage::default()),
+    };
+    response.shares = by_model.into_iter().map(share).collect();
+}
+
+/// Adds up the tokens of some steps. A count that none of them has stays as it is in `old`.
+fn count_steps(steps: &[&Value], old: TokenUsage) -> TokenUsage {
+    let total = |name: &str| sum(steps.iter().map(|step| step.count(name)));
+    let hourly = |step: &&Value| step.at("cache_creation").count("ephemeral_1h_input_tokens");
+
     let old_cached = sum([old.provider_cached, old.cache_written]).unwrap_or(0);
     let uncached =
         total("input_tokens").or(old.input.map(|input| input.saturating_sub(old_cached)));
     let read = total("cache_read_input_tokens").or(old.provider_cached);
     let written = total("cache_creation_input_tokens").or(old.cache_written);
-    response.count_tokens(TokenUsage {
+    TokenUsage {
         input: sum([uncached, read, written]),
         output: total("output_tokens"),
         provider_cached: read,
         cache_written: written,
         cache_written_1h: sum(steps.iter().map(hourly)).filter(|count| *count > 0),
-        reasoning: usage.at("output_tokens_details").count("thinking_tokens"),
-    });
+        reasoning: None,
+    }
 }

@@ -11,6 +11,8 @@ use crate::price::Money;
 const FIGURES_MAX: usize = 24;
 const NAME_LEN_MAX: usize = 80;
 
+const TOOL_USAGE: &str = "tool_usage.";
+
 /// The figures that a record's `tokens` already has, or that follow from those.
 const COUNTED: &str = "\
     cacheReadInputTokenCount cacheReadInputTokens cacheWriteInputTokenCount cacheWriteInputTokens \
@@ -70,12 +72,19 @@ impl Billing {
         self.cost = stated_cost(usage).or(self.cost);
     }
 
+    /// Reads what the provider's own tools used, which no count of the model includes.
+    pub(super) fn read_tool_usage(&mut self, usage: &Value) {
+        self.read_below(TOOL_USAGE, usage);
+    }
+
     /// Collects the figures in `object` and its descendants. `prefix` is its path in the usage
     /// object.
     fn read_below(&mut self, prefix: &str, object: &Value) {
         for (name, value) in object.as_object().into_iter().flatten() {
             if let Some(count) = object.count(name) {
-                let is_new = count > 0 && !COUNTED.split(' ').any(|counted| counted == name);
+                let is_counted = !prefix.starts_with(TOOL_USAGE)
+                    && COUNTED.split(' ').any(|counted| counted == name);
+                let is_new = count > 0 && !is_counted;
                 if is_new
                     && self.figures.len() < FIGURES_MAX
                     && let Some(path) = identifier(&format!("{prefix}{name}"))

@@ -19,6 +19,7 @@ mod jobs;
 mod ollama;
 mod openai;
 mod output_schema;
+mod parameters;
 mod provider;
 mod repeatable;
 mod request;

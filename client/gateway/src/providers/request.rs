@@ -10,7 +10,7 @@ use candor_ledger::fingerprint::FieldError;
 use candor_records::files;
 use candor_records::wire::multipart;
 use percent_encoding::percent_decode_str;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::api::Api;
 use super::endpoint::{Endpoint, Operation};
@@ -21,7 +21,7 @@ use super::provider::{RequestFacts, ResponseFormat};
 use super::repeatable::{CACHE_OFF, NOT_UNDERSTOOD};
 use super::response::ParsedResponse;
 use super::session::{end_user, session_id};
-use super::{usage_option, verbatim};
+use super::{parameters, usage_option, verbatim};
 use crate::config::CacheMode;
 use crate::json::parse_lenient;
 
@@ -41,6 +41,8 @@ pub(crate) struct ParsedRequest {
     pub(crate) history: History,
     /// The IDs of the uploaded files that a model call refers to.
     pub(crate) files: BTreeSet<String>,
+    /// The numeric parameters, such as the temperature.
+    pub(crate) parameters: Map<String, Value>,
     /// Its only tool, if the model must call it.
     pub(crate) forced_tool: Option<String>,
     /// The ID of the stored response that the path names.
@@ -120,6 +122,7 @@ impl ParsedRequest {
             } else {
                 BTreeSet::new()
             },
+            parameters: parameters::read(&body),
             forced_tool: forced_tool(&body).and_then(record_name),
             stored_response: match endpoint.resource() {
                 ["interactions" | "responses", id, ..]

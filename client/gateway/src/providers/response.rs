@@ -15,12 +15,14 @@ use crate::price::TokenUsage;
 pub(crate) const CONTENT_FILTER: &str = "content_filter";
 
 /// The error codes with which providers block a prompt.
-const BLOCKED_CODES: [&str; 6] = [
+const BLOCKED_CODES: [&str; 8] = [
     "ResponsibleAIPolicyViolation",
+    "bio_policy",
     "content_policy_violation",
     "cyber_policy",
     "image_content_policy_violation",
     "invalid_prompt",
+    "misalignment_policy_violation",
     "moderation_blocked",
 ];
 
@@ -43,6 +45,8 @@ pub(crate) struct ParsedResponse {
     pub(crate) system_fingerprint: Option<String>,
     pub(crate) finish_reasons: Vec<String>,
     pub(crate) tokens: TokenUsage,
+    /// The `tokens` by model, if the provider tells them apart.
+    pub(crate) shares: Vec<Share>,
     pub(crate) billing: Billing,
     pub(crate) tool_calls: Vec<ToolCall>,
     /// The results of the provider's own tools that the previous response called, by their ID.
@@ -59,6 +63,14 @@ pub(crate) struct ParsedResponse {
     text: String,
     text_bytes: usize,
     argument_bytes: usize,
+}
+
+/// The part of a response that one model produced.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Share {
+    /// `None` for the model that ended the response.
+    pub(crate) model: Option<String>,
+    pub(crate) tokens: TokenUsage,
 }
 
 /// The way in which a response ended, according to its body.
@@ -125,10 +137,13 @@ impl FinishKind {
             | "continuation"
             | "length"
             | "load"
+            | "max_messages"
+            | "max_output_tokens"
             | "max_tokens"
             | "model_context_window_exceeded"
             | "model_length"
             | "pause_turn"
+            | "reasoning_deadline_exceeded"
             | "repetition"
             | "requires_continuation"
             | "server_timeout"

@@ -36,6 +36,8 @@ const FAILURE_PREFIX: &str = "An error occurred while running the tool.";
 pub(crate) struct ToolCall {
     pub(crate) id: String,
     pub(crate) name: String,
+    /// The group of functions that it belongs to, if the request has any.
+    pub(crate) namespace: Option<String>,
     /// The arguments as the model wrote them, usually JSON.
     pub(crate) arguments: String,
     /// The result, if the provider ran the tool and returned it in the same response.

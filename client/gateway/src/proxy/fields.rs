@@ -7,7 +7,7 @@ use candor_ledger::entry::Metadata;
 use candor_records::model_identity::ModelIdentity;
 use candor_records::persons;
 use candor_records::privacy::encode_name;
-use candor_records::schema::CaptureMethod;
+use candor_records::schema::{CaptureMethod, field};
 use serde_json::{Map, Value};
 
 use crate::copies::marks;
@@ -15,8 +15,8 @@ use crate::credentials::is_candor_token;
 use crate::gateway::Gateway;
 use crate::headers::header_text;
 use crate::json::{non_null_fields, record_fields};
-use crate::price::{PriceRule, TokenUsage, Usage};
-use crate::providers::{Billing, record_name};
+use crate::price::{Money, PriceRule, TokenUsage, Usage};
+use crate::providers::{Billing, ParsedResponse, record_name};
 use crate::proxy::call::{Call, Outcome};
 
 /// The most tool names in one record, and the longest, so that it stays within the ledger's limit.
@@ -36,6 +36,9 @@ impl Call {
         let header = |name| header_text(&self.request.headers, name);
         let route = &self.route.settings;
         let api = self.parsed.api;
+        let stated = |own: &Option<String>, name| own.clone().or_else(|| header(name));
+        let parameters = Some(&self.parsed.parameters)
+            .filter(|parameters| gateway.config.record_parameters && !parameters.is_empty());
 
         // Computed here, so that the journal holds neither names nor keys.
         let user = self
@@ -57,6 +60,7 @@ impl Call {
             CAPTURE: CaptureMethod::Gateway.name(),
             CLASS: header("x-candor-class"),
             CREDENTIAL_PSEUDONYM: credential,
+            ENVIRONMENT: stated(&route.environment, "x-candor-environment"),
             GATEWAY_CALLER: self.actor,
             INPUT_HASH: input_hash.map(|digest| digest.to_string()),
             OCCURRED: self.occurred.to_string(),
@@ -67,7 +71,7 @@ impl Call {
             PARENT_SPAN_ID: self.trace.parent_span_id,
             PERSON: persons::to_value(self.persons.clone()),
             PROVIDER: self.route.host().and_then(record_name),
-            PURPOSE: header("x-candor-purpose"),
+            PURPOSE: stated(&route.purpose, "x-candor-purpose"),
             REQUEST_ID: header("x-request-id").or_else(|| header("x-client-request-id")),
             SOURCE: gateway.journal.name(),
             SPAN_ID: self.trace.span_id,
@@ -78,7 +82,7 @@ impl Call {
         let kind_fields = if api.is_inference() {
             record_fields! {
                 API_KEY_ID: api_key,
-                CATEGORY: route.category,
+                CATEGORY: stated(&route.category, "x-candor-category"),
                 HARDWARE_CLASS: route.hardware_class,
                 MODEL: match self.parsed.model.as_deref() {
                     Some(model) => model,
@@ -87,6 +91,8 @@ impl Call {
                 },
                 MODEL_CHECKSUM: route.model_checksum,
                 MODEL_VERSION: route.model_version,
+                PARAMS: parameters,
+                POLICY: stated(&route.policy, "x-candor-policy"),
                 SEMANTIC_ROLE: self.semantic_role,
                 USER_PSEUDONYM: user,
             }
@@ -119,6 +125,7 @@ impl Call {
             let is_cache_hit = outcome.cached.is_some();
             let usage = self.usage(parsed.model.as_deref(), outcome.tokens(), &parsed.billing);
             fields.extend(self.usage_fields(&usage, &parsed.billing, prices, is_cache_hit));
+            self.price_each_model(&mut fields, parsed, prices, is_cache_hit);
         }
 
         if let Some(matcher) = &self.route.matcher
@@ -127,6 +134,51 @@ impl Call {
             fields.extend(non_null_fields(matcher.describe(attempt)));
         }
         fields
+    }
+
+    /// If several models answered, names the further ones, and prices each at its own rates.
+    fn price_each_model(
+        &self,
+        fields: &mut Map<String, Value>,
+        parsed: &ParsedResponse,
+        prices: &[PriceRule],
+        is_cache_hit: bool,
+    ) {
+        if parsed.shares.iter().all(|share| share.model.is_none()) {
+            return;
+        }
+
+        let mut total = Money::from_units(0.0);
+        let mut further = Vec::new();
+        for share in &parsed.shares {
+            let model = share.model.as_deref().or(parsed.model.as_deref());
+            let mut usage = self.usage(model, share.tokens, &parsed.billing);
+            usage.stated_cost = None;
+            let amount = usage.cost(prices).amount;
+            total = total.zip(amount).map(|(sum, amount)| sum.plus(amount));
+            if share.model.is_some() {
+                further.push(non_null_fields(record_fields! {
+                    COST: amount.map(|amount| amount.to_string()),
+                    MODEL: share.model,
+                    TOKENS: share.tokens.to_json(),
+                }));
+            }
+        }
+        fields.insert(field::CANDOR_MODELS.name().to_owned(), further.into());
+        if parsed.billing.cost.is_some() {
+            return;
+        }
+
+        let cost = if is_cache_hit {
+            field::COST_SAVED
+        } else {
+            field::COST
+        };
+        fields.remove(cost.name());
+        fields.extend(total.map(|sum| (cost.name().to_owned(), sum.to_string().into())));
+        if total.is_none() {
+            fields.insert(field::PRICE_SOURCE.name().to_owned(), "unknown".into());
+        }
     }
 
     /// Returns the route's version, or else the one that answered. Reports select calls by it.
@@ -149,6 +201,15 @@ impl Call {
             .iter()
             .take(TOOLS_MAX)
             .map(|tool| format!("{:.TOOL_NAME_LEN_MAX$}", tool.name))
+            .collect();
+        let qualified: Vec<_> = parsed
+            .tool_calls
+            .iter()
+            .zip(&tools)
+            .filter_map(|(call, name)| {
+                let namespace = call.namespace.as_ref()?;
+                Some(format!("{namespace:.TOOL_NAME_LEN_MAX$}.{name}"))
+            })
             .collect();
         let forced = self.parsed.forced_tool.as_ref();
         let is_schema = !tools.is_empty()
@@ -174,6 +235,7 @@ impl Call {
         non_null_fields(record_fields! {
             AMENDED: self.added_usage_option.then_some(true),
             CANDOR_ACTION: marks::for_answer(parsed.output_text(), requests),
+            CANDOR_QUALIFIED_TOOLS: (!qualified.is_empty()).then_some(qualified),
             CANDOR_SCHEMA: is_schema.then_some(true),
             EXPECTED_CHECKSUM: expected_checksum,
             FINGERPRINT: fingerprint,

@@ -117,6 +117,7 @@ impl Call {
             CANDOR_SCHEMA: is_schema.then_some(true),
             CAPTURE: CaptureMethod::Gateway.name(),
             CONTENTS: (!is_complete).then_some("partial"),
+            ENVIRONMENT: self.initial_fields.get(field::ENVIRONMENT.name()),
             GATEWAY_CALLER: self.actor,
             // The time at which the result reached the gateway.
             OCCURRED: self.initial_fields.get(field::OCCURRED.name()),

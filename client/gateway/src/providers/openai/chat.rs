@@ -95,7 +95,11 @@ pub(super) fn read(body: &Value, response: &mut ParsedResponse) {
                 response.add_tool_call(tool.into());
             }
         }
-        response.update_choice(index, choice.text("finish_reason"));
+
+        // A spoken answer can end with its expiry in place of a finish reason.
+        let has_spoken = choice.at("delta").at("audio").has("expires_at");
+        let reason = choice.text("finish_reason");
+        response.update_choice(index, reason.or(has_spoken.then_some("stop")));
     }
 
     // Some servers omit `[DONE]`, and clients treat such a stream as complete.

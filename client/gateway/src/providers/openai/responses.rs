@@ -115,12 +115,13 @@ pub(super) fn read_body(body: &Value, response: &mut ParsedResponse) {
     if body.has("error") {
         response.fail_with(body.at("error"));
     }
-    if body.at("incomplete_details").text("reason") == Some(CONTENT_FILTER) {
-        response.fail(CONTENT_FILTER);
-    }
+    response.billing.read_tool_usage(body.at("tool_usage"));
 
-    response.update_choice(0, body.text("status"));
-    response.is_complete = body.text("status") == Some("completed");
+    // The reason tells a token limit, which the caller set, from a filter or an interruption.
+    let status = body.text("status");
+    let reason = body.at("incomplete_details").text("reason");
+    response.update_choice(0, reason.or(status));
+    response.is_complete = status == Some("completed") || reason.is_some();
 }
 
 pub(super) fn read_event(event: &Value, response: &mut ParsedResponse) {
@@ -135,7 +136,7 @@ pub(super) fn read_event(event: &Value, response: &mut ParsedResponse) {
             if kind == "response.failed" {
                 response.fail("failed");
             }
-            if kind != "response.completed" {
+            if kind != "response.completed" && !event.at("response").has("incomplete_details") {
                 response.is_complete = false;
             }
             response.end();
@@ -200,6 +201,7 @@ fn tool_call(item: &Value) -> ToolCall {
 
     let arguments = item.first_non_null(&ARGUMENTS).unwrap_or(&Value::Null);
     let mut call = ToolCall::new(call_id(item), Some(name), arguments);
+    call.namespace = item.text("namespace").and_then(record_name);
     call.result = match item.text("status") {
         _ if item.first_non_null(&RESULTS).is_some() => Some(tool_result(item).or_ok()),
         _ if !is_hosted(item) => None,
