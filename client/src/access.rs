@@ -233,6 +233,21 @@ impl Admin<'_> {
         Ok(self.call(request, send).await?.token.unwrap_or_default())
     }
 
+    /// Replaces the rights of a token that [`Self::create_token`] made.
+    ///
+    /// # Errors
+    /// See [`Admin`].
+    #[compiled_once]
+    pub async fn set_token_rights(&self, id: &str, rights: &[String]) -> Result<(), Error> {
+        let request = wire::SetTokenRightsRequest {
+            id: id.to_owned(),
+            rights: rights.to_vec(),
+        };
+        let send =
+            |mut node: AccessClient, request| async move { node.set_token_rights(request).await };
+        self.call(request, send).await.map(drop)
+    }
+
     /// Revokes tokens for good.
     ///
     /// # Errors

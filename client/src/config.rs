@@ -165,6 +165,10 @@ struct ConfigFile {
     /// `candor cache recipients` then names people. Default: false, and true in generated
     /// configurations.
     keep_person_ids: Option<bool>,
+    /// Whether a digest of your own in a field such as `input_hash` is also kept as erasable content,
+    /// so that it can be read back. The entry has only its keyed form. Default: false, and true in
+    /// generated configurations.
+    keep_digests: Option<bool>,
     /// The custom record fields that are stored permanently, such as `["region", "product"]`. With this
     /// list, even an empty one, every other field outside the schema is erasable. Without it, a short
     /// custom field that a caller names explicitly is permanent, unless it looks personal.
@@ -301,8 +305,8 @@ pub fn check_config(text: &str) -> Result<(), ConfigError> {
     })
 }
 
-/// Reads the privacy policy of a `client.toml`, which its `permanent_fields`, `erasable_fields` and
-/// `keep_person_ids` define.
+/// Reads the privacy policy of a `client.toml`, which its `permanent_fields`, `erasable_fields`,
+/// `keep_digests` and `keep_person_ids` define.
 ///
 /// # Errors
 /// See [`Config::read`].
@@ -326,6 +330,7 @@ pub fn read_privacy_policy(path: &Path) -> Result<PrivacyPolicy, ConfigError> {
     let keeps_person_ids = file.keep_person_ids == Some(true);
     Ok(policy
         .with_erasable(&erasable)
+        .with_digests(file.keep_digests == Some(true))
         .with_person_ids(keeps_person_ids))
 }
 

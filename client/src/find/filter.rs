@@ -133,13 +133,14 @@ impl ResolvedFilter {
             let mut searches = id.indexed_searches();
             searches.extend(id.reference_searches());
             match find(searches).await {
-                Err(error) if error.is_unimplemented() => {}
+                Err(error) if error.is_unimplemented() => {
+                    let page = find(id.indexed_searches()).await?;
+                    if !page.entries.is_empty() || page.next.is_some() {
+                        return Ok((page, true));
+                    }
+                }
+                Ok(page) if id.needs_scan() && page.entries.is_empty() && page.next.is_none() => {}
                 page => return Ok((page?, true)),
-            }
-
-            let page = find(id.indexed_searches()).await?;
-            if !page.entries.is_empty() || page.next.is_some() {
-                return Ok((page, true));
             }
         }
 

@@ -8,6 +8,7 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::fingerprint::name_problem;
 use candor_ledger::rules::id_name;
 use candor_ledger::search_names;
+use candor_records::digests::REFERENCES;
 use candor_records::names;
 use candor_records::schema::{Field, Text, field};
 use candor_records::view::Record;
@@ -27,6 +28,8 @@ pub struct IdQuery {
     ids: BTreeSet<String>,
     cases: BTreeSet<String>,
     key_digests: BTreeSet<String>,
+    /// The stored forms of a digest or a URL, as one of [`REFERENCES`] would have it.
+    references: BTreeSet<String>,
 }
 
 impl Client {
@@ -61,6 +64,7 @@ impl IdQuery {
             query.ids.extend([hex.to_ascii_uppercase(), hex]);
         }
         query.ids.remove("");
+        query.references = stored_references(client, typed.trim());
         query
     }
 
@@ -118,6 +122,7 @@ impl IdQuery {
         Self {
             ids: BTreeSet::new(),
             cases: BTreeSet::new(),
+            references: BTreeSet::new(),
             key_digests: digests
                 .iter()
                 .map(ToString::to_string)
@@ -135,9 +140,19 @@ impl IdQuery {
 
     /// Returns the name of the field in which a record has the ID.
     pub fn id_field<'e>(&self, entry: &'e Entry) -> Option<&'e str> {
-        let (name, _) = search_names::ids(&Record::of(entry)?.body.record)
-            .find(|(_, id)| self.ids.contains(&**id))?;
-        Some(name)
+        let record = Record::of(entry)?;
+        let id = search_names::ids(&record.body.record).find(|(_, id)| self.ids.contains(&**id));
+        let is_reference = |name: &&str| {
+            let stored = record.text(name);
+            stored.is_some_and(|text| self.references.contains(text))
+        };
+        id.map(|(name, _)| name)
+            .or_else(|| REFERENCES.into_iter().find(is_reference))
+    }
+
+    /// Returns whether the text can be a caller's digest or a URL, which no index lists.
+    pub fn needs_scan(&self) -> bool {
+        !self.references.is_empty()
     }
 
     /// Returns the digest by which a record names the API key.
@@ -152,7 +167,11 @@ impl IdQuery {
     /// Returns texts of which the line of each record with the ID or the key has one. Searching for
     /// them is much faster than parsing.
     pub fn needles(&self) -> Vec<String> {
-        let texts = self.ids.iter().chain(&self.key_digests);
+        let texts = self
+            .ids
+            .iter()
+            .chain(&self.key_digests)
+            .chain(&self.references);
         let integers = self.ids.iter().filter(|id| id.parse::<i64>().is_ok());
         texts
             .map(|text| Value::from(text.clone()).to_text())
@@ -191,6 +210,34 @@ impl IdQuery {
         }
         searches
     }
+}
+
+/// Returns the forms that the ledger can have of a reference to something outside it.
+fn stored_references(client: &Client, typed: &str) -> BTreeSet<String> {
+    const DIGEST_DIGITS_MIN: usize = 40;
+
+    let (_, hex) = typed.rsplit_once(':').unwrap_or_default();
+    let hex = if hex.is_empty() { typed } else { hex };
+    if hex.len() < DIGEST_DIGITS_MIN || !hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        let is_address = typed.contains('/');
+        return is_address.then(|| typed.to_owned()).into_iter().collect();
+    }
+
+    // The intake adds the algorithm to some digests, and stores others as they are written.
+    let lower = hex.to_ascii_lowercase();
+    let tagged = ["sha-256", "sha256", "sha3-256"].map(|tag| format!("{tag}:{lower}"));
+    let mut forms = BTreeSet::new();
+    for text in tagged.into_iter().chain([typed.to_owned(), lower]) {
+        let digest = match TaggedDigest::parse(&text) {
+            Ok(digest) if text.contains(':') => digest,
+            _ => TaggedDigest::sha3(sha3_256(text.as_bytes())),
+        };
+        for key in client.key_ring().map(KeyRing::keys).unwrap_or_default() {
+            forms.extend(REFERENCES.map(|name| key.pseudonym(name, digest).to_string()));
+        }
+        forms.insert(text);
+    }
+    forms
 }
 
 fn credentials_digest(credentials: &[Vec<u8>]) -> TaggedDigest {

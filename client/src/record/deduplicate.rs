@@ -393,7 +393,11 @@ fn source_digest(record: &Object) -> Option<[u8; 32]> {
     Some(sha3_256(span.as_bytes()))
 }
 
-fn digest(schema: &str, record: Object) -> [u8; 32] {
+fn digest(schema: &str, mut record: Object) -> [u8; 32] {
+    // Earlier releases stored the same record without them.
+    for note in candor_records::intake::NOTES {
+        record.remove(note);
+    }
     let text = Value::Object(record).to_text();
     sha3_256(format!("{schema}\n{text}").as_bytes())
 }

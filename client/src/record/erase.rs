@@ -36,6 +36,7 @@ pub(crate) mod candidate;
 mod copies;
 mod eraser;
 pub(super) mod files;
+mod minimums;
 mod nearby;
 mod nested;
 mod notes;
@@ -257,7 +258,12 @@ impl Client {
         let other_results = others.len();
         let mut erasable = eraser.dry_run.unwrap_or_default();
         erasable.extend(others);
+
+        let retention = self.settings().await?.get().ok().flatten();
+        let retention = retention.unwrap_or_default();
+        let minimums = Box::pin(self.unexpired_minimums(&retention, &erasable)).await?;
         Ok(ErasurePreview {
+            minimums,
             erasable,
             other_results,
             remaining: eraser.result.remaining,

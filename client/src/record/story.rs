@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Body, Subject};
 use candor_macros::compiled_once;
+use candor_records::mandate::Document;
 use candor_records::schema::RecordKind;
 
 use crate::client::Client;
@@ -40,6 +41,28 @@ impl Client {
         self.story_of(trail, false).await
     }
 
+    /// Returns the erasures under each model version that has a stored document.
+    async fn document_erasures(&self, events: &[Recorded]) -> Result<Vec<Recorded>, Error> {
+        let documents = events.iter().filter_map(|event| Document::of(&event.entry));
+        let subjects: BTreeSet<_> = documents
+            .filter(|document| document.is_stored)
+            .map(|document| &document.record.entry.subject)
+            .collect();
+
+        let mut erasures = Vec::new();
+        for subject in subjects {
+            let entries = self.lifecycle(subject.clone()).await?.entries.into_iter();
+            let erased = entries.filter(|event| matches!(event.entry.body, Body::Erase(_)));
+            erasures.extend(erased.map(|event| Recorded {
+                entry: event.entry,
+                line: event.line,
+                replayed: false,
+                sealed: None,
+            }));
+        }
+        Ok(erasures)
+    }
+
     async fn story_of(&self, trail: AuditTrail, with_contents: bool) -> Result<Story, Error> {
         let mut models = Vec::new();
         for (model, model_version) in Story::referenced_models(&trail) {
@@ -58,7 +81,9 @@ impl Client {
 
         // Without an event of a model, no verdict depends on a role.
         if !models.is_empty() {
+            let mut erasures = Box::pin(self.document_erasures(&models)).await?;
             models.append(&mut Box::pin(self.role_records()).await?);
+            models.append(&mut erasures);
         }
 
         let results = match &trail.subject {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use candor_ledger::canonical::Object;
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::FieldError;
-use candor_records::intake::Intake;
+use candor_records::intake::{self, Intake};
 use candor_records::json::{self, ExactMembers};
 use candor_records::privacy::PrivacyPolicy;
 use candor_records::warnings::Warning;
@@ -59,9 +59,10 @@ impl ParsedRecord {
     /// # Errors
     /// [`FieldError`] if the ledger cannot store the fields.
     pub fn new(given: GivenRecord<'_>, policy: &PrivacyPolicy) -> Result<Self, FieldError> {
-        let mut intake =
-            Intake::from_fields(given.kind, given.schema, given.fields).map_err(invalid)?;
-        let mut record = NewRecord::from_intake(given.subject, given.kind, given.schema, &intake)?;
+        let stated = (given.kind, given.schema);
+        let (kind, schema) = intake::kind_and_schema(&given.subject, stated, &given.fields);
+        let mut intake = Intake::from_fields(kind, schema, given.fields).map_err(invalid)?;
+        let mut record = NewRecord::from_intake(given.subject, kind, schema, &intake)?;
         record.contents.extend(given.contents);
 
         intake.fill_vacated_fields();
@@ -88,6 +89,7 @@ impl ParsedRecord {
 
         let released_fields = intake.released_fields(policy);
         let mut warnings = intake.permanent_warnings(policy);
+        warnings.extend(intake.kind_warning(&record.subject));
         if must_divide {
             if has_erasable {
                 record.remove_erasable_fields();

@@ -8,7 +8,7 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::rules::{Index, model_name, names};
 use candor_ledger::search_names;
-use candor_records::intake::Intake;
+use candor_records::intake::{self, Intake};
 use candor_records::json::{Exact, ExactMembers, parse_fields};
 pub(crate) use candor_records::packing::KEY_ROLE;
 use candor_records::privacy::{ERASABLE_FIELDS_ROLE, PrivacyPolicy};
@@ -105,6 +105,7 @@ impl NewRecord {
         schema: &str,
         fields: ExactMembers,
     ) -> Result<Self, FieldError> {
+        let (kind, schema) = intake::kind_and_schema(&subject, (kind, schema), &fields);
         let intake = Intake::from_fields(kind, schema, fields).map_err(invalid)?;
         Ok(Self::from_intake(subject, kind, schema, &intake)?.with_originals(&intake))
     }

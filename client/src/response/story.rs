@@ -25,7 +25,8 @@ pub struct Story {
     /// The verified records, oldest first.
     pub trail: AuditTrail,
     /// The lifecycle records of the models involved, oldest first. If the tenant has granted roles,
-    /// their records follow, because they decide whose approvals count.
+    /// their records follow, because they decide whose approvals count. So do the erasures of the
+    /// models' documents.
     pub models: Vec<Recorded>,
     /// The results that were cached or served for the decision, newest first.
     pub results: Vec<Recorded>,
@@ -40,7 +41,7 @@ impl Story {
             .entries
             .iter()
             .filter_map(|event| Record::of(&event.entry))
-            .flat_map(|record| record.model_spellings(Revision::default()))
+            .flat_map(|record| record.all_model_spellings(Revision::default()))
             .map(|(name, version)| (name.to_owned(), version.map(str::to_owned)))
             .collect()
     }
@@ -50,12 +51,17 @@ impl Story {
     pub fn model_events(&self) -> impl Iterator<Item = &Recorded> {
         self.models
             .iter()
+            .filter(|event| Record::of(&event.entry).is_some())
             .filter(|event| !roles::is_subject(&event.entry.subject))
     }
 
     /// Returns what the records amount to: the decision, its reviews, and how it ended.
     pub fn case(&self) -> Case<'_> {
-        Case::new(self.trail.entries.iter().map(|event| &event.entry))
+        let case = Case::new(self.trail.entries.iter().map(|event| &event.entry));
+        if case.without_effect().is_empty() {
+            return case;
+        }
+        case.under(&self.approvals())
     }
 
     /// Returns the timeline as structured data, for custom rendering.

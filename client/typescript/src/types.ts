@@ -1,6 +1,6 @@
 // The types of requests and responses. They come from the OpenAPI description and the record schemas.
 
-import type { FieldsByKind, Json } from "./fields.js";
+import type { FieldsByKind } from "./fields.js";
 import type { components, operations } from "./openapi.js";
 
 type Schemas = components["schemas"];
@@ -22,10 +22,22 @@ type Parameters = NonNullable<operations["findRecords"]["parameters"]["query"]>;
 /** The criteria of a search. A record must match all of them. */
 export type Query = Omit<Parameters, "from" | "to"> & { from?: Date | string; to?: Date | string };
 
+/** Any further fields. Only `any` lets a value of an interface type pass, which has no index signature. */
+type OtherFields = { [name: string]: any };
+
+/** What a record needs if its fields have their other names, as in `AIDecisionLog` and `ModelLifecycleEvent`. */
+interface AliasedByKind {
+  decision: { modelId: string };
+  inference: { modelId: string };
+  model: { eventType: NonNullable<FieldsByKind["model"]["event"]> };
+}
+
 /** The fields of a kind: those that its schema names, and any of your own. */
-export type Fields<Kind extends string> = (Kind extends keyof FieldsByKind ? FieldsByKind[Kind] : unknown) & {
-  [name: string]: Json | Date | undefined;
-};
+export type Fields<Kind extends string> = OtherFields &
+  (
+    | (Kind extends keyof FieldsByKind ? FieldsByKind[Kind] : unknown)
+    | (Kind extends keyof AliasedByKind ? AliasedByKind[Kind] : never)
+  );
 
 /** A record to add. */
 export interface NewRecord<Kind extends string = string> {

@@ -110,8 +110,9 @@ async fn recent_cases(client: &Client, model: &Model) -> anyhow::Result<BTreeSet
 /// Returns `None` if neither the roles nor the settings name any approver.
 async fn is_approver(client: &Client, actor: &str) -> anyhow::Result<Option<bool>> {
     let roles = client.roles().await?;
-    if roles.is_reserved(Role::Approve, NOW) {
-        return Ok(Some(roles.holds(actor, Role::Approve, NOW)));
+    let has_role = roles.holds(actor, Role::Approve, NOW);
+    if has_role || !roles.permits(actor, Role::Approve, NOW) {
+        return Ok(Some(has_role));
     }
 
     let listed = client.settings().await?.get().map_err(anyhow::Error::msg)?;

@@ -42,6 +42,8 @@ from candor.errors import CandorError, CandorWarning, FieldError, OutcomeUnknown
 
 F = TypeVar("F", bound=Callable[..., Any])
 
+Policy = str | Mapping[str, str]
+
 _RISK_TIERS = ("low", "medium", "high", "critical")
 
 
@@ -79,8 +81,17 @@ class AIAuditLogger(Destination):
     It uses `client`, or a new `Client()` with the default configuration. With `spool`, a directory
     or a `BufferedClient`, it works in buffered mode and does not wait for the cluster.
 
+    `category`, `policy` and `purpose` go into each decision that states none of its own. A policy
+    is an ID, or a mapping with `id`, `version` and `outcome`. Decisions from the `environment`
+    `staging` or `shadow` take no effect: they decide no case, and are not judged.
+
     Without a configuration it can be created and can decorate, but raises `ConfigError` in a call.
     """
+
+    # A logger that an earlier release pickled lacks these.
+    category: str | None = None
+    policy: Policy | None = None
+    purpose: str | None = None
 
     def __init__(
         self,
@@ -91,7 +102,13 @@ class AIAuditLogger(Destination):
         *,
         client: Client | None = None,
         spool: str | os.PathLike[str] | BufferedClient | None = None,
+        category: str | None = None,
+        policy: Policy | None = None,
+        purpose: str | None = None,
     ) -> None:
+        self.category = category
+        self.policy = policy
+        self.purpose = purpose
         self.model_id = model_id
         self.model_version = model_version
         self.risk_tier = risk_tier
@@ -129,6 +146,9 @@ class AIAuditLogger(Destination):
         timestamp: datetime | float | None = None,
         deduplicate: bool = False,
         score: float | None = None,
+        category: str | None = None,
+        policy: Policy | None = None,
+        purpose: str | None = None,
     ) -> AuditEntry:
         """Records one decision.
 
@@ -139,6 +159,8 @@ class AIAuditLogger(Destination):
 
         `confidence` is the probability that the prediction is right. Pass any other number that the
         model returned, such as a probability of default, as `score`.
+
+        `category`, `policy` and `purpose` default to the logger's.
 
         `decision_id` defaults to a random ID. `timestamp` is an aware `datetime` or a Unix time,
         and defaults to now. `deduplicate` requires both, and works as in `Client.add_all`.
@@ -158,6 +180,7 @@ class AIAuditLogger(Destination):
         data, former_data, input_hash = _encode_input(input_data, store_input)
         fields = self._fields(trace_id, prediction, confidence, score, human_review_required)
         fields.update(input_hash=input_hash, explanation_ref=explanation_ref, person=person)
+        fields.update(self._context(category, policy, purpose))
         # The latency is left out, because a caller that retries often measures it again.
         call = (decision, occurred, store_input, dict(fields))
         earlier = self._unconfirmed.pop(_identify(call), None) if self._unconfirmed else None
@@ -368,6 +391,17 @@ class AIAuditLogger(Destination):
             fields.update(_number_field("score", score, -math.inf, math.inf))
         return fields
 
+    def _context(
+        self, category: str | None = None, policy: Policy | None = None, purpose: str | None = None
+    ) -> dict[str, Any]:
+        """Returns those of the three fields that the call or the logger states."""
+        stated = {
+            "category": category or self.category,
+            "policy": policy or self.policy,
+            "purpose": purpose or self.purpose,
+        }
+        return {name: value for name, value in stated.items() if value}
+
     def _new_decision(
         self, store_input: bool, store_output: bool, data: Content | None
     ) -> Decision:
@@ -401,7 +435,8 @@ class AIAuditLogger(Destination):
         for role, content in (("input", seen.input), ("output", seen.output)):
             if content is not None:
                 content.attach(role, stored[role], own, contents)
-        fields = {**decision.fields, **{name: it for name, it in own.items() if it is not None}}
+        stated = {name: it for name, it in own.items() if it is not None}
+        fields = {**self._context(), **decision.fields, **stated}
         record = Record(decision.decision_id, fields, contents=contents)
         recorded_hash = self._add(record, False)
         try:

@@ -256,7 +256,8 @@ class RecordedModel:
     def _fields(self, prediction: Any, confidence: Any, score: Any) -> dict[str, Any]:
         # The rows share no trace, which would link the cases of different persons.
         own = self.logger._fields(None, prediction, confidence, score, None)
-        return {**self.fields, **{name: value for name, value in own.items() if value is not None}}
+        stated = {name: value for name, value in own.items() if value is not None}
+        return {**self.logger._context(), **self.fields, **stated}
 
     def _to_record(
         self, decision_id: str, fields: dict[str, Any], contents: dict[str, Content]

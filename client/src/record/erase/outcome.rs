@@ -69,6 +69,8 @@ pub struct ErasurePreview {
     pub unattributed_contents: usize,
     /// For a whole case, the number of its branches. Several may be those of different people.
     pub branches: usize,
+    /// A sentence for each minimum period in the ledger's settings that the erasure would break.
+    pub minimums: Vec<String>,
 }
 
 /// One erased content or cached output.
@@ -137,6 +139,7 @@ impl ErasurePreview {
                  stored value unless `output_keys` is on."
             ));
         }
+        sentences.extend(self.minimums.iter().cloned());
         if self.branches > 1 {
             let count = self.branches;
             sentences.push(format!(

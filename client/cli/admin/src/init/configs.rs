@@ -135,6 +135,7 @@ pub(super) fn client(plan: &Plan, tenant: &str, token: &str, checkpoint: &str) -
         if plan.has_rules_6 {
             set("output_keys", json!(true));
             set("keep_person_ids", json!(true));
+            set("keep_digests", json!(true));
         }
         if let Some(anchor) = plan.hosts_with(Role::Anchor).next() {
             set("index", json!(url(anchor, INDEX_PORT)));
@@ -194,12 +195,16 @@ store_embeddings = false
 
 /// Returns the gateway's top-level settings for contents and for the cache.
 pub(super) fn gateway_settings(plan: &Plan) -> String {
-    let sessions = if plan.has_rules_6 { CACHE_SESSIONS } else { "" };
-    format!("{INGESTED_CONTENT}{sessions}")
+    let newer = if plan.has_rules_6 { NEWER_SETTINGS } else { "" };
+    format!("{INGESTED_CONTENT}{newer}")
 }
 
-const CACHE_SESSIONS: &str = r#"# Calls that differ only in a session ID share cached answers. An upstream that remembers sessions needs "separate".
+const NEWER_SETTINGS: &str = r#"# Calls that differ only in a session ID share cached answers. An upstream that remembers sessions needs "separate".
 cache_sessions = "shared"
+# A call's record has its numeric parameters, such as the temperature.
+record_parameters = true
+# A shipped log line with a model and its usage, but no result, is a call.
+ingest_lines_as_calls = true
 "#;
 
 const STORED_CONTENT: &str = "\

@@ -140,7 +140,9 @@ impl DevDirectory {
                         # Each cached output has its own key, so that it can be proved and erased alone.\n\
                         output_keys = true\n\
                         # A cached call keeps its person's ID, encrypted and erasable, for `candor cache recipients`.\n\
-                        keep_person_ids = true\n";
+                        keep_person_ids = true\n\
+                        # A digest of your own, such as `input_hash`, can be read back from the erasable content.\n\
+                        keep_digests = true\n";
         Ok(file::replace(
             &config,
             fs::read_to_string(&config)? + settings,

@@ -241,6 +241,8 @@ permanent_fields = []
 output_keys = true
 # A cached call keeps its person's ID, encrypted and erasable, for `candor cache recipients`.
 keep_person_ids = true
+# A digest of your own, such as `input_hash`, can be read back from the erasable content.
+keep_digests = true
 "#
     )
 }
@@ -281,6 +283,10 @@ store_ingested_content = true
 store_embeddings = false
 # Calls that differ only in a session ID share cached answers. An upstream that remembers sessions needs "separate".
 cache_sessions = "shared"
+# A call's record has its numeric parameters, such as the temperature.
+record_parameters = true
+# A shipped log line with a model and its usage, but no result, is a call.
+ingest_lines_as_calls = true
 "#
     )
 }
