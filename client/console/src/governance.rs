@@ -94,17 +94,20 @@ impl Judge {
     /// Returns whether the tenant's roles or the console's list name any approver.
     pub(crate) fn has_approvers(&self) -> bool {
         let roles = self.models.approvals.roles();
-        roles.is_reserved(Role::Approve, NOW) || !self.approvers.is_empty()
+        roles.names_anybody(Role::Approve) || !self.approvers.is_empty()
     }
 
     /// Returns the actors whose approval would count now.
     pub(crate) fn current_approvers(&self) -> Vec<String> {
         let roles = self.models.approvals.roles();
-        if !roles.is_reserved(Role::Approve, NOW) {
-            return self.approvers.clone();
+        let mut actors = self.approvers.clone();
+        actors.retain(|actor| roles.permits(actor, Role::Approve, NOW));
+        for holder in roles.holders(Role::Approve) {
+            if actors.iter().all(|actor| actor != holder) {
+                actors.push(holder.to_owned());
+            }
         }
-        let holders = roles.holders(Role::Approve);
-        holders.into_iter().map(str::to_owned).collect()
+        actors
     }
 
     /// Returns whether an actor's approval counts if it is the entry `at`.

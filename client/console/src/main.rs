@@ -60,7 +60,7 @@ use args::{
 use bucket::Bucket;
 use bucket::recent::Uploader;
 use governance::{Judge, with_three_answers};
-use monitoring::{drift, fairness};
+use monitoring::drift;
 use publish::Publisher;
 use replica::derived::Key;
 use replica::store::ReplicaMismatch;
@@ -448,8 +448,8 @@ async fn run_analysis(
     let (snapshot, tables) = current_tables(replica).await?;
     match command {
         AnalysisCommand::Fairness { analysis } => {
-            let rows = analysis.run(&tables, &replica.client).await?;
-            print_answers(fairness::to_table(&rows)?, "four_fifths", &snapshot, format)
+            let rates = analysis.run(&tables, &replica.client).await?;
+            print_answers(rates.to_table()?, "four_fifths", &snapshot, format)
         }
         AnalysisCommand::Drift { selection } => print_answers(
             drift::measure(&snapshot, &selection)?,

@@ -47,6 +47,7 @@ AWKWARD = "Zoë's \\ model $since --"
 PARAMS = {
     "person": ["person=p-1"],
     "model-decisions": [f"model={AWKWARD}", "version=1", "since=2024-01-02"],
+    "model-uses": [f"model={AWKWARD}", "version=1", "since=2024-01-02"],
     "savings": ["input=3000", "output=15000"],
     "drill": ["until=2024-01-03"],
 }

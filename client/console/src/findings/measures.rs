@@ -13,6 +13,7 @@ use tokio::task::block_in_place;
 use super::failed_tests::FailedTests;
 use super::steps;
 use super::store::Facts;
+use crate::monitoring::rates::Basis;
 use crate::monitoring::saved::{AnalysisResult, SavedAnalysis};
 use crate::monitoring::{Parity, Selection, drift};
 use crate::numbering::Numbering;
@@ -218,11 +219,11 @@ pub(crate) async fn record_failed_tests(
 
 /// Lists the verdict on each model version, by month and for the whole period.
 fn fairness(saved: &SavedAnalysis, stored: &AnalysisResult) -> Vec<TestResult> {
-    let verdicts = stored
-        .rows
-        .iter()
-        .filter_map(|row| Some((row, row.parity?)));
-    let results = verdicts.map(|(row, parity)| {
+    let verdicts = stored.rates.by_basis().flat_map(|(basis, rows)| {
+        let rows = rows.iter();
+        rows.filter_map(move |row| Some((basis, row, row.parity?)))
+    });
+    let results = verdicts.map(|(basis, row, parity)| {
         let slice = &row.slice;
         let attribute = quote(&saved.attribute);
         let month = slice.month.as_deref().unwrap_or_default();
@@ -232,10 +233,15 @@ fn fairness(saved: &SavedAnalysis, stored: &AnalysisResult) -> Vec<TestResult> {
             (month, _) => format!("In {month}"),
         };
 
-        let (outcome, verdict) = describe_parity(parity, &attribute);
+        let (outcome, verdict) = describe_parity(parity, &attribute, basis);
         let summary = format!("{when}, {verdict}.");
 
-        let names = [&saved.name, &slice.model, &slice.version, month];
+        let mut names = vec![saved.name.as_str(), &slice.model, &slice.version, month];
+        match basis {
+            Basis::Latest => {}
+            Basis::Final => names.push("final"),
+            Basis::First => names.push("first"),
+        }
         let facts = Facts {
             details: vec![format!(
                 "the saved analysis `{}` counted {} decisions",
@@ -251,20 +257,22 @@ fn fairness(saved: &SavedAnalysis, stored: &AnalysisResult) -> Vec<TestResult> {
     results.collect()
 }
 
-fn describe_parity(parity: Parity, attribute: &str) -> (TestOutcome, String) {
+fn describe_parity(parity: Parity, attribute: &str, basis: Basis) -> (TestOutcome, String) {
     let ratio = parity.describe_ratio().unwrap_or_default();
-    let verdict = |verb| format!("the groups by {attribute} {verb} the four-fifths rule ({ratio})");
+    let basis = basis.qualifier();
+    let verdict =
+        |verb| format!("the groups by {attribute} {verb} the four-fifths rule{basis} ({ratio})");
     match parity.is_met {
         Ok(true) => (TestOutcome::Passed, verdict("met")),
         Ok(false) => (TestOutcome::Failed, verdict("failed")),
         Err(_) if parity.is_inconclusive() => (
             TestOutcome::Inconclusive,
-            format!("fairness by {attribute} is inconclusive ({ratio})"),
+            format!("fairness by {attribute} is inconclusive{basis} ({ratio})"),
         ),
         Err(reason) => (
             TestOutcome::NotEvidenced,
             format!(
-                "fairness by {attribute} is not evidenced: {}",
+                "fairness by {attribute} is not evidenced{basis}: {}",
                 reason.text()
             ),
         ),

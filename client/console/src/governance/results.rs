@@ -17,6 +17,7 @@ pub(super) struct CaseResults {
     reviews: BTreeMap<u64, StoredReview>,
     required: BTreeMap<u64, RequiredReview>,
     unapproved: BTreeMap<u64, UnapprovedUse>,
+    real_trials: BTreeSet<u64>,
     truth: Option<String>,
 }
 
@@ -31,6 +32,8 @@ pub(crate) enum ResultChange {
     Truth(String, Option<String>),
     /// By the entry of the decision or call.
     Unapproved(u64, Option<UnapprovedUse>),
+    /// By the entry of a decision from `shadow` or `staging`: whether an outcome carried it out.
+    RealTrial(u64, bool),
 }
 
 /// A decision or call for which the ledger shows no approval in force.
@@ -52,6 +55,9 @@ pub(crate) struct StoredReview {
     pub(crate) after: Option<String>,
     pub(crate) is_override: bool,
     pub(crate) is_stated: bool,
+    /// Whether `result` stands from then on.
+    pub(crate) sets_result: bool,
+    pub(crate) result: Option<String>,
 }
 
 /// The [`Requirement`] of a review.
@@ -70,6 +76,16 @@ impl CaseResults {
         approvals: &Approvals,
         judgement: Option<&Judgement>,
     ) -> Self {
+        // Only a mandate can tell that an outcome with another name carried a trial out.
+        let under_mandates =
+            (!case.without_effect().is_empty()).then(|| case.clone().under(approvals));
+        let case = under_mandates.as_ref().unwrap_or(case);
+        let real_trials = case
+            .effective_records()
+            .filter(|record| record.is_a(RecordKind::Decision) && record.is_trial())
+            .map(|record| record.entry.seq.0)
+            .collect();
+
         let reviews = case
             .reviews()
             .iter()
@@ -78,6 +94,7 @@ impl CaseResults {
 
         Self {
             reviews,
+            real_trials,
             required: required_reviews(case, approvals),
             unapproved: judgement
                 .map(|judgement| unapproved_uses(case, judgement))
@@ -109,6 +126,10 @@ impl CaseResults {
             self.unapproved,
             ResultChange::Unapproved,
         ));
+        for seq in self.real_trials.symmetric_difference(&earlier.real_trials) {
+            let is_real = self.real_trials.contains(seq);
+            changes.push(ResultChange::RealTrial(*seq, is_real));
+        }
         if self.truth != earlier.truth {
             changes.push(ResultChange::Truth(id.to_owned(), self.truth));
         }
@@ -205,6 +226,8 @@ impl StoredReview {
             after: review.after.as_ref().map(ToString::to_string),
             is_override: review.is_override(),
             is_stated: review.is_stated(),
+            sets_result: review.sets_result(),
+            result: review.result().as_ref().map(ToString::to_string),
         }
     }
 }

@@ -1,10 +1,11 @@
-//! Counts each case's latest decision by a model version, one segment at a time.
+//! Counts each case once for every model version that decided it, one segment at a time.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::ids::Seq;
 use candor_records::schema::RecordKind;
+use candor_records::view::is_trial_environment;
 use tokio::task::{block_in_place, yield_now};
 
 use super::RecordFilter;
@@ -15,9 +16,10 @@ use crate::replica::segment::Segment;
 use crate::sql::Tables;
 use crate::sql::field::field;
 
-const COLUMNS: [&str; 8] = [
+const COLUMNS: [&str; 9] = [
     "content",
     "decision",
+    "environment",
     "kind",
     "model",
     "model_version",
@@ -46,6 +48,10 @@ pub(super) struct DecisionClass {
     pub(super) month: u32,
     pub(super) group: Option<u32>,
     pub(super) prediction: Option<u32>,
+    /// The result that stands after the reviews.
+    pub(super) result: Option<u32>,
+    /// The month and the prediction of the case's first decision.
+    pub(super) first: (u32, Option<u32>),
     pub(super) truth: Option<u32>,
 }
 
@@ -61,8 +67,18 @@ pub(super) struct Census<'g> {
     /// The cases of the file of groups that have no decision and no true result, with their group.
     pub(super) unrecorded: HashMap<&'g str, &'g str>,
     truths: HashMap<Hash, u32>,
-    /// The cases and model versions that have been counted.
-    seen: HashSet<Hash>,
+    /// By the review's entry, the decision whose result it set, and that result.
+    reviews: BTreeMap<u64, (u64, Option<u32>)>,
+    /// By the decision's entry, the result that the last of those left standing.
+    results: HashMap<u64, Option<u32>>,
+    /// The decisions from `shadow` or `staging` that count, because they were carried out.
+    real_trials: HashSet<u64>,
+    /// The cases and model versions that have been seen, each with the number of its class.
+    seen: HashMap<Hash, u32>,
+    numbers: HashMap<DecisionClass, u32>,
+    numbered: Vec<DecisionClass>,
+    /// The cases that go into `to_read`, once their classes are final.
+    unread_cases: Vec<(Seq, Hash)>,
     erased: HashSet<Hash>,
 }
 
@@ -92,9 +108,8 @@ impl<'g> Census<'g> {
             }
         }
 
-        tables
-            .replay_results(|change| census.update_truth(change))
-            .await?;
+        tables.replay_results(|change| census.apply(change)).await?;
+        census.results = std::mem::take(&mut census.reviews).into_values().collect();
         census
             .unrecorded
             .retain(|id, _| !census.truths.contains_key(&hash(&[id])));
@@ -108,24 +123,72 @@ impl<'g> Census<'g> {
             }
         }
 
-        // Free the memory that only the counting needs.
-        census.truths = HashMap::new();
-        census.seen = HashSet::new();
-        census.erased = HashSet::new();
-        Ok(census)
+        Ok(census.finish())
     }
 
-    fn update_truth(&mut self, change: ResultChange) {
-        let ResultChange::Truth(id, truth) = change else {
-            return;
-        };
-        match truth {
-            Some(truth) => self.truths.insert(hash(&[&id]), self.names.number(&truth)),
-            None => self.truths.remove(&hash(&[&id])),
-        };
+    /// Counts the cases by class, and frees the memory that only finding their classes needs.
+    fn finish(self) -> Self {
+        let mut classes = HashMap::new();
+        for class in self.seen.keys().filter_map(|case| self.class_of(case)) {
+            *classes.entry(class).or_default() += 1;
+        }
+        let unread = self.unread_cases.iter();
+        let to_read = unread
+            .filter_map(|(seq, case)| Some((*seq, self.class_of(case)?)))
+            .collect();
+
+        Self {
+            names: self.names,
+            classes,
+            unread: self.unread,
+            to_read,
+            unrecorded: self.unrecorded,
+            ..Self::default()
+        }
     }
 
-    /// Counts a segment's decisions, except those that a later one has replaced.
+    fn class_of(&self, case: &Hash) -> Option<DecisionClass> {
+        let number = usize::try_from(*self.seen.get(case)?).ok()?;
+        self.numbered.get(number).copied()
+    }
+
+    fn set_class(&mut self, case: Hash, class: DecisionClass) {
+        let next = u32::try_from(self.numbered.len()).unwrap_or(u32::MAX);
+        let number = *self.numbers.entry(class).or_insert(next);
+        if number == next {
+            self.numbered.push(class);
+        }
+        self.seen.insert(case, number);
+    }
+
+    fn apply(&mut self, change: ResultChange) {
+        match change {
+            ResultChange::Truth(id, Some(truth)) => {
+                self.truths.insert(hash(&[&id]), self.names.number(&truth));
+            }
+            ResultChange::Truth(id, None) => {
+                self.truths.remove(&hash(&[&id]));
+            }
+            ResultChange::Review(seq, review) => {
+                self.reviews.remove(&seq);
+                if let Some(review) = review.filter(|review| review.sets_result)
+                    && let Some(decision) = review.decision_seq
+                {
+                    let result = review.result.map(|text| self.names.number(&text));
+                    self.reviews.insert(seq, (decision, result));
+                }
+            }
+            ResultChange::RealTrial(seq, true) => {
+                self.real_trials.insert(seq);
+            }
+            ResultChange::RealTrial(seq, false) => {
+                self.real_trials.remove(&seq);
+            }
+            ResultChange::Required(..) | ResultChange::Unapproved(..) => {}
+        }
+    }
+
+    /// Classifies a segment's decisions. One that a later one has replaced only sets `first`.
     fn count_segment(
         &mut self,
         part: &Segment,
@@ -136,6 +199,7 @@ impl<'g> Census<'g> {
         let rows = part.read(&[&COLUMNS, line_column.as_slice()].concat())?;
         let contents = rows.texts("content");
         let ids = rows.texts("decision");
+        let environments = rows.texts("environment");
         let kinds = rows.texts("kind");
         let models = rows.texts("model");
         let versions = rows.texts("model_version");
@@ -155,17 +219,32 @@ impl<'g> Census<'g> {
             self.unrecorded.remove(id);
             let model = models.get(row).unwrap_or_default();
             let version = versions.get(row).unwrap_or_default();
-            if !filter.accepts(model, occurred) || !self.seen.insert(hash(&[id, model, version])) {
+            let is_trial = environments.get(row).is_some_and(is_trial_environment);
+            if !filter.accepts(model, occurred) || (is_trial && !self.real_trials.contains(seq)) {
                 continue;
             }
 
+            let case = hash(&[id, model, version]);
+            let month = self.names.month(occurred);
             let prediction = predictions.get(row).filter(|text| !text.trim().is_empty());
+            let prediction = prediction.map(|text| self.names.number(text));
+            let first = (month, prediction);
+            if let Some(latest) = self.class_of(&case) {
+                // A failed attempt has no prediction, and decided nothing.
+                if prediction.is_some() {
+                    self.set_class(case, DecisionClass { first, ..latest });
+                }
+                continue;
+            }
+
             let mut class = DecisionClass {
                 model: self.names.number(model),
                 version: self.names.number(version),
-                month: self.names.month(occurred),
+                month,
                 group: None,
-                prediction: prediction.map(|text| self.names.number(text)),
+                prediction,
+                result: self.results.get(seq).copied().unwrap_or(prediction),
+                first,
                 truth: self.truths.get(&hash(&[id])).copied(),
             };
             match grouping {
@@ -176,22 +255,22 @@ impl<'g> Census<'g> {
                 Grouping::Field(name) => {
                     match lines.and_then(|lines| field(lines.get(row)?, name)) {
                         Some(group) => class.group = self.intern_group(&group),
-                        None => self.add_unread(Seq(*seq), class, contents.get(row)),
+                        None => self.add_unread(Seq(*seq), case, contents.get(row)),
                     }
                 }
             }
 
-            *self.classes.entry(class).or_default() += 1;
+            self.set_class(case, class);
         }
         Ok(())
     }
 
     /// Notes a decision whose group can only be in its contents, unless it has none left.
-    fn add_unread(&mut self, seq: Seq, class: DecisionClass, content: Option<&str>) {
+    fn add_unread(&mut self, seq: Seq, case: Hash, content: Option<&str>) {
         if content.is_some_and(|content| !self.erased.contains(&hash(&[content]))) {
             self.unread += 1;
             if self.unread <= READS_MAX {
-                self.to_read.push((seq, class));
+                self.unread_cases.push((seq, case));
             }
         }
     }

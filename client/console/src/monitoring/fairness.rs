@@ -9,14 +9,14 @@ use candor_client::Client;
 use candor_ledger::escape::escaped;
 use candor_records::label::Label;
 use clap::Args;
-use datafusion::arrow::array::RecordBatch;
 use serde::{Deserialize, Serialize};
 
 use super::census::{Census, Grouping};
 use super::groups::READS_MAX;
 use super::names::Interner;
 use super::parity::{ByGroup, GROUP_MIN, NoVerdict, Parity, Results};
-use super::{Selection, counts, groups, numbers, texts};
+use super::rates::{Basis, Rates};
+use super::{RecordFilter, Selection, groups};
 use crate::sql::Tables;
 
 /// The true results that count as positive by default, besides the positive predictions. Each
@@ -95,11 +95,7 @@ pub(crate) struct FairnessRow {
 type CountsByGroup<'g> = BTreeMap<Option<&'g str>, Counts>;
 
 impl Analysis {
-    pub(crate) async fn run(
-        &self,
-        tables: &Tables,
-        client: &Client,
-    ) -> anyhow::Result<Vec<FairnessRow>> {
+    pub(crate) async fn run(&self, tables: &Tables, client: &Client) -> anyhow::Result<Rates> {
         let filter = self.selection.filter(&tables.snapshot)?;
         let file = self.read_groups_file()?;
         let grouping = match (&file, &self.attribute) {
@@ -112,24 +108,27 @@ impl Analysis {
         let positives = self.positives(&census)?;
         self.read_groups_from_contents(&mut census, client).await?;
 
-        let sums = count_by_slice(&census, &positives);
-        let unrecorded = count_unrecorded(&census);
-        let mut rows = Vec::new();
-        for (slice, groups) in &sums {
-            let mut parity = Parity::compare(
-                &results_by_group(groups),
-                &unplaced(slice, &sums, &unrecorded),
-            );
-            let month = slice.month.as_deref();
-            if filter.is_pruned(month) {
-                parity.is_met = Err(NoVerdict::Pruned);
-            } else if parity.is_met != Ok(false) && filter.expired.has_uses(&slice.model, month) {
-                // A failure stays. "Inconclusive" does not, because it would clear a finding.
-                parity.is_met = Err(NoVerdict::Expired);
+        let mut rates = Rates {
+            rows: compare(&census, &positives, &filter, Basis::Latest),
+            further: Vec::new(),
+        };
+        for basis in [Basis::Final, Basis::First] {
+            let name = |number| census.names.get(number);
+            let key = |(_, result): (_, Option<u32>)| result.map(|it| label_key(name(it)));
+            let differing: BTreeSet<_> = census
+                .classes
+                .keys()
+                .filter(|class| key(basis.of(class)) != key(Basis::Latest.of(class)))
+                .map(|class| (name(class.model), name(class.version)))
+                .collect();
+
+            let mut rows = compare(&census, &positives, &filter, basis);
+            rows.retain(|row| differing.contains(&(&row.slice.model, &row.slice.version)));
+            if !rows.is_empty() {
+                rates.further.push((basis, rows));
             }
-            rows.extend(slice_rows(slice, groups, parity));
         }
-        Ok(rows)
+        Ok(rates)
     }
 
     /// Returns the groups by decision ID, if they come from a file.
@@ -149,6 +148,12 @@ impl Analysis {
             predictions().next().is_some(),
             "no decisions with a prediction match the model and the period"
         );
+
+        let results = census
+            .classes
+            .keys()
+            .flat_map(|class| [class.prediction, class.result, class.first.1])
+            .flatten();
 
         let positive = normalize_labels(&self.positive);
         let mut positive_truth = normalize_labels(&self.positive_truth);
@@ -178,7 +183,7 @@ impl Analysis {
             .into_iter()
             .filter(|truth| !negative.contains(&label_key(census.names.get(*truth))));
         Ok(Positives {
-            predictions: positive_labels("prediction", &positive, predictions(), &census.names)?,
+            predictions: positive_labels("prediction", &positive, results, &census.names)?,
             truths: positive_labels("true result", &positive_truth, truths, &census.names)?,
         })
     }
@@ -216,6 +221,33 @@ impl Analysis {
         );
         Ok(())
     }
+}
+
+/// Compares the groups in each slice.
+fn compare(
+    census: &Census<'_>,
+    positives: &Positives,
+    filter: &RecordFilter,
+    basis: Basis,
+) -> Vec<FairnessRow> {
+    let sums = count_by_slice(census, positives, basis);
+    let unrecorded = count_unrecorded(census);
+    let mut rows = Vec::new();
+    for (slice, groups) in &sums {
+        let mut parity = Parity::compare(
+            &results_by_group(groups),
+            &unplaced(slice, &sums, &unrecorded),
+        );
+        let month = slice.month.as_deref();
+        if filter.is_pruned(month) {
+            parity.is_met = Err(NoVerdict::Pruned);
+        } else if parity.is_met != Ok(false) && filter.expired.has_uses(&slice.model, month) {
+            // A failure stays. "Inconclusive" does not, because it would clear a finding.
+            parity.is_met = Err(NoVerdict::Expired);
+        }
+        rows.extend(slice_rows(slice, groups, parity));
+    }
+    rows
 }
 
 /// Returns the text by which labels are matched: by value, and in any letter case.
@@ -271,13 +303,16 @@ fn count_unrecorded<'f>(census: &Census<'f>) -> ByGroup<'f> {
 fn count_by_slice<'n>(
     census: &'n Census<'_>,
     positives: &Positives,
+    basis: Basis,
 ) -> BTreeMap<Slice, CountsByGroup<'n>> {
     let names = &census.names;
     let mut sums = BTreeMap::<Slice, CountsByGroup<'n>>::new();
     for (class, decisions) in census.classes.iter().filter(|(_, count)| **count > 0) {
-        let is_selected = class
-            .prediction
-            .map(|label| positives.predictions.contains(&label));
+        let (month, result) = basis.of(class);
+        // A result that a reviewer set aside was not granted.
+        let is_selected = result
+            .map(|label| positives.predictions.contains(&label))
+            .or(class.prediction.map(|_| false));
         let truth = class.truth.map(|label| positives.truths.contains(&label));
         let counts = Counts::new(*decisions, is_selected, truth);
         let group = class.group.map(|label| names.get(label));
@@ -288,7 +323,7 @@ fn count_by_slice<'n>(
             month: None,
         };
         let slice = Slice {
-            month: Some(names.get(class.month).to_owned()),
+            month: Some(names.get(month).to_owned()),
             ..all_months.clone()
         };
         for slice in [all_months, slice] {
@@ -422,50 +457,4 @@ impl Counts {
     fn rate(self, part: u32, whole: u32) -> Option<f64> {
         (whole >= GROUP_MIN && !self.is_withheld).then(|| f64::from(part) / f64::from(whole))
     }
-}
-
-/// Returns the rows as a table. A null `month` or `group` stands for all of them.
-pub(crate) fn to_table(rows: &[FairnessRow]) -> anyhow::Result<RecordBatch> {
-    Ok(RecordBatch::try_from_iter([
-        ("model", texts(rows, |row| Some(&row.slice.model))),
-        ("model_version", texts(rows, |row| Some(&row.slice.version))),
-        ("month", texts(rows, |row| row.slice.month.as_deref())),
-        ("group", texts(rows, |row| row.group.as_deref())),
-        ("decisions", counts(rows, |row| Some(row.counts.decisions))),
-        (
-            "selection_rate",
-            numbers(rows, |row| row.counts.selection_rate()),
-        ),
-        ("outcomes", counts(rows, |row| Some(row.counts.outcomes()))),
-        ("accuracy", numbers(rows, |row| row.counts.accuracy())),
-        (
-            "false_positive_rate",
-            numbers(rows, |row| row.counts.false_positive_rate()),
-        ),
-        (
-            "false_negative_rate",
-            numbers(rows, |row| row.counts.false_negative_rate()),
-        ),
-        ("ratio", numbers(rows, |row| row.parity?.ratio)),
-        (
-            "four_fifths",
-            texts(rows, |row| Some(row.parity?.four_fifths())),
-        ),
-        (
-            "not_compared",
-            counts(rows, |row| Some(row.parity?.not_compared)),
-        ),
-        (
-            "reason",
-            texts(rows, |row| row.parity?.is_met.err().map(NoVerdict::text)),
-        ),
-        (
-            "ratio_low",
-            numbers(rows, |row| Some(row.parity?.interval?.low)),
-        ),
-        (
-            "ratio_high",
-            numbers(rows, |row| Some(row.parity?.interval?.high)),
-        ),
-    ])?)
 }

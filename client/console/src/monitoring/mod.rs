@@ -20,6 +20,7 @@ mod groups;
 mod interval;
 mod names;
 mod parity;
+pub(crate) mod rates;
 pub(crate) mod saved;
 mod stored;
 #[cfg(test)]

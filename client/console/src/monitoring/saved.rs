@@ -24,7 +24,8 @@ use serde_json::json;
 use tokio::task::block_in_place;
 
 use super::Selection;
-use super::fairness::{Analysis, FairnessRow};
+use super::fairness::Analysis;
+use super::rates::Rates;
 use crate::replica::Snapshot;
 use crate::sql::Engine;
 
@@ -70,7 +71,7 @@ pub(crate) struct SavedAnalyses {
 #[derive(Default, Deserialize, Serialize)]
 pub(crate) struct AnalysisResult {
     /// The rates of the last run that succeeded, with their checkpoint and their first day.
-    pub(crate) rows: Vec<FairnessRow>,
+    pub(crate) rates: Rates,
     pub(crate) as_of: String,
     pub(crate) since: String,
     /// The error of the last run.
@@ -250,8 +251,8 @@ impl SavedAnalysis {
         let started = Instant::now();
         let tables = engine.tables(snapshot, Some(client.tenant()), None).await?;
         match analysis.run(&tables, client).await {
-            Ok(rows) => {
-                stored.rows = rows;
+            Ok(rates) => {
+                stored.rates = rates;
                 stored.as_of = snapshot.as_of();
                 stored.error = None;
                 stored.since = analysis.selection.since;
@@ -309,7 +310,12 @@ impl SavedAnalysis {
 
 /// Returns whether a record from the entry `first` on can change any rate.
 fn has_new_records(snapshot: &Snapshot, first: u64) -> anyhow::Result<bool> {
-    const KINDS: [&str; 3] = ["decision", "outcome", candor_records::retraction::KIND];
+    const KINDS: [&str; 4] = [
+        "decision",
+        "outcome",
+        "review",
+        candor_records::retraction::KIND,
+    ];
     for part in snapshot
         .parts()
         .filter(|part| part.seqs.end > first && part.outline.may_have_kind(&KINDS))

@@ -78,7 +78,7 @@ pub(super) fn uses(segment: &Segment, models: &Models, first: Seq) -> anyhow::Re
             let Some(record) = Record::of(&entry) else {
                 return Ok(());
             };
-            if segment.is_copy(entry.seq.0) {
+            if segment.is_copy(entry.seq.0) || record.is_trial() {
                 return Ok(());
             }
 

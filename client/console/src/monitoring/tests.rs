@@ -6,7 +6,7 @@ use std::time::Duration;
 use candor_ledger::ids::Seq;
 use serde_json::{Value, json};
 
-use super::fairness::{Analysis, to_table};
+use super::fairness::Analysis;
 use super::parity::NoVerdict;
 use super::{Selection, drift};
 use crate::governance::with_three_answers;
@@ -62,8 +62,8 @@ fn rates_match_the_counts_and_too_few_decisions_evidence_nothing() {
         let tables = tables(&ledger.replica().await).await;
         let run = async |analysis: Analysis, columns: &str| {
             let mut found = analysis.run(&tables, &ledger.client).await?;
-            found.retain(|row| row.slice.month.is_none());
-            anyhow::Ok(rows(&[to_table(&found)?], columns))
+            found.rows.retain(|row| row.slice.month.is_none());
+            anyhow::Ok(rows(&[found.to_table()?], columns))
         };
         let rates =
             "group,decisions,selection_rate,accuracy,false_positive_rate,false_negative_rate";
@@ -160,8 +160,10 @@ fn hidden_missing_or_foreign_decisions_that_could_change_a_yes_leave_it_not_evid
         let run = async |analysis: Analysis| {
             let tables = tables(&replica).await;
             let mut found = analysis.run(&tables, &ledger.client).await.unwrap();
-            found.retain(|row| row.group.is_none() && row.slice.version == "1");
-            rows(&[to_table(&found).unwrap()], "four_fifths,selection_rate")
+            found
+                .rows
+                .retain(|row| row.group.is_none() && row.slice.version == "1");
+            rows(&[found.to_table().unwrap()], "four_fifths,selection_rate")
         };
         for (model, _, _, expected) in cases {
             // The second row is that of the month.
@@ -276,9 +278,11 @@ fn a_perfect_model_is_accurate_however_its_labels_are_spelled() {
         for positive in ["1", "1.0", "TRUE", "0"] {
             let analysis = analysis("my model", positive, "band");
             let mut found = analysis.run(&tables, &ledger.client).await.unwrap();
-            found.retain(|row| row.slice.month.is_none() && row.group.is_some());
+            found
+                .rows
+                .retain(|row| row.slice.month.is_none() && row.group.is_some());
             let found = rows(
-                &[to_table(&found).unwrap()],
+                &[found.to_table().unwrap()],
                 "group,selection_rate,accuracy",
             );
             assert_eq!(found, ["2,0.5,1.0"], "{positive}");
@@ -353,6 +357,7 @@ fn an_expired_case_withdraws_the_good_answers_of_its_month_and_model_only() {
         let fairness = analysis("m", "yes", "band");
         let found = fairness.run(&tables, &ledger.client).await.unwrap();
         let verdicts: Vec<_> = found
+            .rows
             .iter()
             .filter_map(|row| Some((row.slice.month.as_deref(), row.parity?.is_met)))
             .collect();

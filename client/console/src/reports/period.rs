@@ -76,7 +76,8 @@ impl PeriodCases {
             self.cases.entry(id.clone()).or_insert(entry.seq);
         }
 
-        let spellings = Record::of(entry).map(|record| record.model_spellings(Revision::default()));
+        let spellings =
+            Record::of(entry).map(|record| record.all_model_spellings(Revision::default()));
         for (name, version) in spellings.unwrap_or_default() {
             let version = version.map(str::to_owned);
             self.models.insert((name.to_owned(), version));

@@ -10,7 +10,8 @@ use crate::replica::outline::Outline;
 
 /// Selects each record, its `rule`, and `until` when it is kept. Of the rules that
 /// match its case, the longest minimum and the shortest maximum count, and the one that ends later
-/// applies. Without a match, both columns are null. The `earlier` minimums only postpone the end.
+/// applies. Without a match, both columns are null. The `earlier` minimums only postpone the end,
+/// and for the records of a model, so does every minimum that is not meant for models.
 ///
 /// Both conditions are on `entries`: `records` selects the records, and `cases` must hold for all
 /// entries of their cases.
@@ -42,6 +43,13 @@ pub(super) fn sql(
                     WHERE {condition}\n
                   ) AS {matching} ON {matching}.subject = r.subject"
             )?;
+        }
+
+        if !is_earlier && !rule.to_setting()?.reaches_models() {
+            if !rule.at_most {
+                dropped.insert(0, (format!("{matches} AND r.kind = 'model'"), name, days));
+            }
+            matches.push_str(" AND r.kind <> 'model'");
         }
 
         // The first match counts: the shortest maximum, and the longest minimum.

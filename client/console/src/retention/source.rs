@@ -56,6 +56,12 @@ impl Rules {
         Ok(rules)
     }
 
+    /// Like [`Self::to_setting`], with the earlier minimums that still bind.
+    pub(crate) fn binding(mut self) -> anyhow::Result<Retention> {
+        self.rule.append(&mut self.earlier);
+        self.to_setting()
+    }
+
     /// Returns the ledger's form of the rules.
     pub(crate) fn to_setting(&self) -> anyhow::Result<Retention> {
         let rules = self.rule.iter().map(Rule::to_setting);

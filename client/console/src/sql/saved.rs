@@ -19,8 +19,8 @@ macro_rules! saved_queries {
 }
 
 /// The saved queries, in listing order.
-pub(crate) const ALL: [SavedQuery; 23] = saved_queries! {
-    "cases" "person" "model-decisions" "anomalies" "calls-by-hour" "latency" "cache" "savings" "completeness" "without-approval"
+pub(crate) const ALL: [SavedQuery; 24] = saved_queries! {
+    "cases" "person" "model-decisions" "model-uses" "anomalies" "calls-by-hour" "latency" "cache" "savings" "completeness" "without-approval"
     "without-policy" "waiting-for-review" "overrides" "approval-rates" "model-changes" "holds" "erased" "retractions" "counts" "drill"
     "semantic-savings" "semantic-checks" "semantic-blocks"
 };
@@ -207,6 +207,7 @@ impl SavedQuery {
     /// CSV by position.
     pub(crate) fn in_csv_order(&self, batches: &[RecordBatch]) -> anyhow::Result<Vec<RecordBatch>> {
         let generation = |column: &str| match (self.name, column) {
+            ("anomalies", "median_confidence" | "median_latency_ms" | "model_version") => 3,
             (_, "due" | "overdue") => 2,
             (_, "as_stated" | "late" | "occurred" | "stated_by")
             | ("without-approval", "calls") => 1,

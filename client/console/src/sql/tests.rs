@@ -107,6 +107,7 @@ const RESULTS: [(&str, &str, &str); saved::ALL.len()] = [
     ("cases model=credit since=2021-03-01 until=2021-04-01", "decision", "stated changed"),
     ("person person=ann", "kind,action", "hold,lift hold,set outcome,repaid decision,"),
     ("model-decisions model=credit version=1 since=2025-05-14 until=2025-05-14", "decision,late", "retired,false"),
+    ("model-uses model=credit version=1 since=2025-05-14 until=2025-05-14", "decision,kind", "retired,decision"),
     ("anomalies", "decision", "c waits"),
     ("calls-by-hour", "hour,calls,failed", "2025-05-14T10:00:00Z,11,1"),
     ("latency", "model,calls,half", "llm,3,20.0"),

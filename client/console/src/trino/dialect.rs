@@ -37,9 +37,9 @@ pub(super) fn translate(query: SavedQuery, params: &[(String, String)]) -> anyho
 /// Returns the expression for the entry that a row is about. A total has none.
 fn entry_of_row(query: SavedQuery) -> &'static str {
     match query.name {
-        "anomalies" | "cases" | "holds" | "model-changes" | "model-decisions"
+        "cases" | "holds" | "model-changes" | "model-decisions" | "model-uses"
         | "semantic-blocks" | "without-policy" => "seq",
-        "overrides" | "person" => "e.seq",
+        "anomalies" | "overrides" | "person" => "e.seq",
         "retractions" | "waiting-for-review" => "r.seq",
         "drill" => "MIN(seq)",
         "erased" => "MAX(seq)",

@@ -38,22 +38,25 @@ impl Console {
 
     /// Returns whether anybody can save settings in this console. It then starts no file of its own.
     pub(super) async fn has_administrator(&self) -> anyhow::Result<bool> {
-        if self.link_client.get().is_some() || self.may_administer().await? {
+        let has_link = self.link_client.lock().is_some();
+        if has_link || self.may_administer().await? {
             return Ok(true);
         }
         let roles = roles(&self.replica.client, &self.replica.snapshot()?).await?;
-        Ok(roles.is_reserved(Role::Administer, NOW))
+        Ok(roles.names_anybody(Role::Administer))
     }
 
-    /// Makes an administrator the first approver, unless approvers are named. It happens when they first
-    /// act, because from then on no program's approval counts without the role.
+    /// Makes an administrator the first approver, unless approvers are named. It happens when they
+    /// first approve, because from then on no program's approval counts without the role.
     pub(super) async fn claim_first_roles(&self, client: &Client) -> anyhow::Result<()> {
         let Some(caller) = client.caller().await? else {
             return Ok(());
         };
         let roles = client.roles().await?;
         let holds_role = roles.holds(&caller.actor, Role::Administer, NOW);
-        let is_administrator = caller.may("write") && (holds_role || caller.may("admin"));
+        let is_administrator = caller.may("write")
+            && (holds_role || caller.may("admin"))
+            && !roles.holds(&caller.actor, Role::Invited, NOW);
         if !is_administrator
             || roles.is_reserved(Role::Approve, NOW)
             || !self.approvers()?.is_empty()

@@ -229,7 +229,9 @@ impl StoredCase {
             ResultChange::Required(seq, _) => {
                 self.waiting.remove(&seq);
             }
-            ResultChange::Truth(..) | ResultChange::Unapproved(..) => {}
+            ResultChange::Truth(..)
+            | ResultChange::Unapproved(..)
+            | ResultChange::RealTrial(..) => {}
         }
     }
 

@@ -1,10 +1,13 @@
-//! The retrieval drill: fetches and verifies a random old case, and measures how long that takes.
+//! The retrieval drill: fetches, verifies and opens a random old case, and measures how long that takes.
 
 use std::time::Instant;
 
 use askama::Template;
+use candor_client::Story;
+use candor_ledger::contents::packing::Dependencies;
 use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
+use candor_records::transcript::UNREADABLE_PREFIX;
 use candor_runtime::now;
 
 use super::Console;
@@ -30,7 +33,33 @@ pub(super) struct Drill {
 struct Retrieval {
     id: String,
     records: usize,
+    /// `None` if the user may not read contents.
+    contents: Option<Contents>,
     millis: u128,
+}
+
+/// The numbers of a case's contents, by their state.
+#[derive(Default)]
+struct Contents {
+    opened: usize,
+    erased: usize,
+    /// Those that this console's keys do not decrypt.
+    unreadable: usize,
+}
+
+impl Contents {
+    fn of(story: &Story) -> Self {
+        let mut counts = Self::default();
+        for content in story.contents.values() {
+            if content.value.starts_with(UNREADABLE_PREFIX.as_bytes()) {
+                counts.unreadable += 1;
+            } else {
+                counts.opened += 1;
+            }
+        }
+        counts.erased = Dependencies::new(story.entries()).erasures().len();
+        counts
+    }
 }
 
 impl Drill {
@@ -64,14 +93,16 @@ async fn retrieve(console: &Console, user: &User, until: &str) -> anyhow::Result
     let params = query.bind(&user.client, &params).await?;
     let cases = Table::from_batches("", &view.tables.query(query.sql, params, None).await?)?;
     let Some(id) = cases.rows.into_iter().flatten().find_map(|cell| cell.case) else {
-        anyhow::bail!("No decisions were made by that date. Choose a later one.");
+        anyhow::bail!("No decision or model call occurred by that date. Choose a later one.");
     };
 
     let subject = Subject::Decision(id.clone());
-    let story = user.client.story(&subject, false).await?;
+    let may_read = Frame::current().may_read_contents();
+    let story = user.client.story(&subject, may_read).await?;
     Ok(Retrieval {
         id,
         records: story.trail.entries.len(),
+        contents: may_read.then(|| Contents::of(&story)),
         millis: started.elapsed().as_millis(),
     })
 }

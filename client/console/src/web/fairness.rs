@@ -34,9 +34,10 @@ use super::submission::{HiddenFields, Outcome, OutcomeParams};
 use super::unit::{Unit, display_name, pluralize};
 use super::view::View;
 use crate::findings::is_analysis_finding;
-use crate::monitoring::fairness::{Analysis, Counts, FairnessRow, Slice, to_table};
+use crate::monitoring::GROUP_MIN;
+use crate::monitoring::fairness::{Analysis, Counts, FairnessRow, Slice};
+use crate::monitoring::rates::{Rates, to_table};
 use crate::monitoring::saved::{AnalysisResult, GROUPS_DIR, SavedAnalysis};
-use crate::monitoring::{GROUP_MIN, Parity};
 use crate::reports::table::Table;
 use crate::sql::window::Source;
 
@@ -108,7 +109,7 @@ struct AnalysisRun {
     range: Range,
     analysis: Analysis,
     as_of: String,
-    result: OnceLock<Result<Vec<FairnessRow>, String>>,
+    result: OnceLock<Result<Rates, String>>,
 }
 
 #[derive(Default, Template)]
@@ -255,9 +256,9 @@ pub(super) async fn start(
 
     if is_new {
         let task = tokio::spawn(async move {
-            let rows = run.analysis.run(&view.tables, &user.client).await;
+            let rates = run.analysis.run(&view.tables, &user.client).await;
             run.result
-                .get_or_init(|| rows.map_err(|error| describe_error(&error)));
+                .get_or_init(|| rates.map_err(|error| describe_error(&error)));
         });
         // After the timeout, the task goes on in the background.
         drop(tokio::time::timeout(WAIT, task).await);
@@ -332,9 +333,9 @@ impl FairnessPage {
                 self.progress = Some((read, needed));
             }
             Some(Err(error)) => self.error = Some(error.clone()),
-            Some(Ok(rows)) => {
+            Some(Ok(rates)) => {
                 self.may_save = run.analysis.attribute.is_some();
-                self.show_rows(view, rows, self.may_save, &run.range.label)
+                self.show_rows(view, rates, self.may_save, &run.range.label)
                     .await?;
                 self.covered = Some(run.range.label.clone());
             }
@@ -362,7 +363,7 @@ impl FairnessPage {
         let chosen = analyses.iter().min_by_key(|(stored, saved)| {
             let is_requested = saved.name == frame.param("saved")
                 || is_analysis_finding(saved, stored, frame.param("finding"));
-            let has_failure = verdicts(&stored.rows).any(|is_met| is_met == Some(false));
+            let has_failure = verdicts(&stored.rates).any(|is_met| is_met == Some(false));
             // `false` sorts first.
             (!is_requested, !has_failure)
         });
@@ -376,7 +377,7 @@ impl FairnessPage {
         let Some((stored, _)) = chosen else {
             return Ok(());
         };
-        if stored.rows.is_empty() {
+        if stored.rates.rows.is_empty() {
             return Ok(());
         }
 
@@ -388,18 +389,20 @@ impl FairnessPage {
         self.covered = (!frame.range.key.is_empty()).then(|| label.clone());
         // A saved analysis always has an attribute.
         let has_groups = true;
-        self.show_rows(view, &stored.rows, has_groups, &label).await
+        self.show_rows(view, &stored.rates, has_groups, &label)
+            .await
     }
 
     async fn show_rows(
         &mut self,
         view: &View,
-        rows: &[FairnessRow],
+        rates: &Rates,
         has_groups: bool,
         label: &str,
     ) -> anyhow::Result<()> {
+        let rows = &rates.rows;
         if has_groups {
-            self.conclusions = conclusions(rows);
+            self.conclusions = conclusions(rates);
         }
         self.comparisons = comparisons(rows);
         self.trends = vec![selection_trend(rows, has_groups), accuracy_trend(rows)];
@@ -412,23 +415,21 @@ impl FairnessPage {
 }
 
 /// Returns whether each model version met the rule, in each month and in all.
-fn verdicts(rows: &[FairnessRow]) -> impl Iterator<Item = Option<bool>> {
-    parities(rows).map(|parity| parity.is_met.ok())
-}
-
-fn parities(rows: &[FairnessRow]) -> impl Iterator<Item = Parity> {
-    rows.iter().filter_map(|row| row.parity)
+fn verdicts(rates: &Rates) -> impl Iterator<Item = Option<bool>> {
+    rates.parities().map(|parity| parity.is_met.ok())
 }
 
 impl SavedItem {
     fn new(saved: &SavedAnalysis, stored: &AnalysisResult, is_shown: bool) -> Self {
         let count = |verdict| {
-            verdicts(&stored.rows)
+            verdicts(&stored.rates)
                 .filter(|is_met| *is_met == verdict)
                 .count()
         };
         let failed = count(Some(false));
-        let inconclusive = parities(&stored.rows)
+        let inconclusive = stored
+            .rates
+            .parities()
             .filter(|parity| parity.is_inconclusive())
             .count();
         let unevidenced = count(None) - inconclusive;
@@ -443,7 +444,7 @@ impl SavedItem {
 
         let model = saved.model.as_deref().unwrap_or("all models");
         let mut parts = vec![format!("Groups by {}, for {model}.", saved.attribute)];
-        if !stored.rows.is_empty() {
+        if !stored.rates.rows.is_empty() {
             let all = pluralize(failed + met + inconclusive + unevidenced, "comparison");
             parts.push(format!(
                 "Of {all} by model version and month, {failed} failed the four-fifths rule, {met} \
@@ -461,17 +462,19 @@ impl SavedItem {
             class,
             verdict,
             text: escaped(&parts.join(" ")).to_string(),
-            is_shown: is_shown && !stored.rows.is_empty(),
+            is_shown: is_shown && !stored.rates.rows.is_empty(),
         }
     }
 }
 
 /// Answers for each model version, in a sentence that names the groups and the months.
-fn conclusions(rows: &[FairnessRow]) -> Vec<Conclusion> {
-    let mut conclusions: Vec<_> = by_version(rows, |_| true)
-        .into_iter()
-        .filter_map(|(name, rows)| conclude(&name, &rows))
-        .collect();
+fn conclusions(rates: &Rates) -> Vec<Conclusion> {
+    let mut conclusions = Vec::new();
+    for (basis, rows) in rates.by_basis() {
+        for (name, rows) in by_version(rows, |_| true) {
+            conclusions.extend(conclude(&format!("{name}{}", basis.qualifier()), &rows));
+        }
+    }
     conclusions.sort_by_key(|conclusion| conclusion.class != "bad");
     conclusions
 }
@@ -494,7 +497,7 @@ fn conclude(name: &str, rows: &[&FairnessRow]) -> Option<Conclusion> {
         let lowest = Unit::Percent.format(100.0 * lowest);
         let highest = Unit::Percent.format(100.0 * highest);
         parts.push(format!(
-            "“{low}” got a positive prediction in {lowest} of decisions, and “{high}” in {highest}{ratio}."
+            "“{low}” got a positive result in {lowest} of decisions, and “{high}” in {highest}{ratio}."
         ));
     }
 

@@ -24,8 +24,9 @@ const TOKEN_LIFETIME_MS: u64 = 13 * 3_600_000;
 const ACTOR_LEN_MAX: usize = 128;
 
 /// The roles whose acts need the right `write`.
-const WRITING_ROLES: [Role; 5] = [
+const WRITING_ROLES: [Role; 6] = [
     Role::Administer,
+    Role::Erase,
     Role::Resolve,
     Role::Retract,
     Role::LiftHold,

@@ -2,7 +2,7 @@
 //! token.
 
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -128,7 +128,7 @@ struct Console {
     config: PathBuf,
     sessions: Sessions,
     /// The administrator whom the printed link signs in, in place of the console's own actor.
-    link_client: OnceLock<Client>,
+    link_client: Mutex<Option<Client>>,
     /// The OIDC provider, if single sign-on is enabled.
     provider: Option<Provider>,
     health: Mutex<Health>,
@@ -197,6 +197,10 @@ pub(crate) async fn serve(
     console.monitor.start(&console.replica)?;
     if let Some(path) = &link_token_file {
         session::adopt_link_token(&console, path).await?;
+        let named = console.folder.join(people::NAMED_TOKEN);
+        if named.exists() {
+            session::adopt_link_token(&console, &named).await?;
+        }
     }
 
     let url = listener.url()?;
@@ -341,7 +345,7 @@ impl Console {
             folder: options.folder,
             config: options.config,
             sessions: Sessions::new(with_sign_in_link),
-            link_client: OnceLock::new(),
+            link_client: Mutex::default(),
             provider: options.provider,
             health: Mutex::default(),
             analyses: fairness::AnalysisRuns::default(),

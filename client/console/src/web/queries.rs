@@ -27,13 +27,14 @@ use crate::sql::window::Source;
 const RESULT: &str = "rows";
 
 /// The saved queries that read no reviews, and nothing outside their time range.
-const WITHIN_RANGE: [&str; 10] = [
+const WITHIN_RANGE: [&str; 11] = [
     "anomalies",
     "approval-rates",
     "cache",
     "calls-by-hour",
     "latency",
     "model-decisions",
+    "model-uses",
     "semantic-blocks",
     "semantic-checks",
     "semantic-savings",

@@ -58,6 +58,8 @@ struct Session {
 /// The signed-in user of a request.
 pub(super) struct User {
     pub(super) client: Client,
+    /// The name under which forms record the user as a reviewer or an approver.
+    pub(super) actor: String,
     /// The session's secret for forms, which other pages cannot read.
     pub(super) form_token: String,
 }
@@ -87,11 +89,8 @@ pub(super) async fn sign_in_page(
 ) -> Result<Response, PageError> {
     let is_valid = console.sessions.link.is_some() && params.code == console.sessions.link;
     if is_valid {
-        let client = console
-            .link_client
-            .get()
-            .unwrap_or(&console.replica.client)
-            .clone();
+        let adopted = console.link_client.lock().clone();
+        let client = adopted.unwrap_or_else(|| console.replica.client.clone());
         let caller = caller(&client).await;
         let name = caller
             .as_ref()
@@ -162,7 +161,7 @@ pub(super) async fn adopt_link_token(console: &Console, path: &Path) -> anyhow::
     match holder.map_err(anyhow::Error::from) {
         Ok(Some(holder)) if holder.may("audit") => {
             let client = client(console, token.trim()).await?;
-            console.link_client.get_or_init(|| client);
+            *console.link_client.lock() = Some(client);
             Ok(())
         }
         Err(error) if !is_token_refused(&error) => Err(error),
@@ -290,6 +289,17 @@ impl Sessions {
         });
     }
 
+    /// Lets an actor's sessions go on with other rights, or with another token.
+    pub(super) fn update_all_of(&self, actor: &str, holder: &Caller, client: Option<&Client>) {
+        for session in self.open.lock().values_mut() {
+            if session.caller.as_ref().is_some_and(|it| it.actor == actor) {
+                session.name.clone_from(&holder.actor);
+                session.caller = Some(holder.clone());
+                session.client = client.unwrap_or(&session.client).clone();
+            }
+        }
+    }
+
     /// Makes every session older.
     #[cfg(test)]
     pub(super) fn age(&self, by: Duration) {
@@ -339,6 +349,8 @@ impl FromRequestParts<Arc<Console>> for User {
             form_token,
             checked_at,
             membership,
+            name,
+            caller: known,
             ..
         } = sessions.find_unexpired(&secret).ok_or(PageError::SignIn)?;
 
@@ -364,7 +376,11 @@ impl FromRequestParts<Arc<Console>> for User {
         }
 
         console.replica.keep_fresh().await;
-        Ok(Self { client, form_token })
+        Ok(Self {
+            client,
+            actor: known.map_or(name, |caller| caller.actor),
+            form_token,
+        })
     }
 }
 

@@ -202,7 +202,13 @@ impl std::error::Error for MissingRight {}
 /// Fails unless the client may erase. Call it before any change, because its error says so.
 pub(super) async fn require_erase_right(client: &Client) -> anyhow::Result<()> {
     match client.caller().await? {
-        Some(caller) if caller.may("write") => Ok(()),
+        Some(caller) if caller.may("write") => {
+            anyhow::ensure!(
+                client.roles().await?.may_erase(&caller.actor),
+                "Nothing was erased: you were not invited to erase personal data."
+            );
+            Ok(())
+        }
         Some(caller) => Err(MissingRight(caller.actor).into()),
         None => try_invalid_erasure(client).await,
     }

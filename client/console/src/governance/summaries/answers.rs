@@ -81,7 +81,7 @@ impl CaseAnswers {
 
         let records = added.entries().filter_map(Record::of);
         for record in records.filter(|record| record.is_model_use()) {
-            for (name, version) in record.model_spellings(Revision::default()) {
+            for (name, version) in record.all_model_spellings(Revision::default()) {
                 let key = (name.to_owned(), version.map(str::to_owned));
                 let latest = self.uses.entry(key).or_default();
                 *latest = record.occurred().as_seconds().max(*latest);

@@ -84,7 +84,7 @@ pub(in crate::web) async fn record(
 ) -> Result<Redirect, PageError> {
     let form = &submission.fields;
     let client = submission.user.client.clone();
-    let record = review_record(form)?;
+    let record = review_record(form, &submission.user.actor)?;
 
     // A script names no page on which it could be asked, and means its request.
     let is_confirmed = form.get(DESPITE_VIOLATION) == "yes" || !form.has("page");
@@ -134,7 +134,7 @@ fn refuse_violation(judge: &CaseJudge<'_>, actor: &str, fields: Object) -> anyho
 }
 
 /// The reason is stored as erasable content.
-fn review_record(form: &Fields) -> anyhow::Result<NewRecord> {
+fn review_record(form: &Fields, reviewer: &str) -> anyhow::Result<NewRecord> {
     let Some(action) = ReviewAction::parse(form.get("action")) else {
         return Err(invalid("action", "Select an action."));
     };
@@ -150,7 +150,7 @@ fn review_record(form: &Fields) -> anyhow::Result<NewRecord> {
 
     let fields = RecordFields::new(RecordKind::Review)
         .with(field::REVIEW_ACTION, action)
-        .with(field::REVIEWER, form.word("reviewer")?)
+        .with(field::REVIEWER, reviewer)
         .with_optional(field::CANDOR_SEEN, parse_seen(form)?)
         .with_optional(field::PREDICTION, form.optional("prediction"))
         .with_optional(

@@ -55,6 +55,8 @@ pub(super) struct Edition {
     pub(super) actor: String,
     pub(super) url: Option<String>,
     pub(super) is_stored: bool,
+    /// The entry that erased the stored file.
+    pub(super) erased_in: Option<Seq>,
 }
 
 #[derive(Deserialize)]
@@ -80,14 +82,14 @@ pub(super) fn document_groups(lifecycle: &[Entry], required: &[&str]) -> Vec<Doc
             kind: escape_text(kind),
             title: escape_text(&document_title(kind)),
             is_required: required.contains(&kind),
-            editions: editions.map(Edition::from_document).collect(),
+            editions: editions.map(|it| Edition::new(it, lifecycle)).collect(),
         }
     };
     kinds.into_iter().map(group).collect()
 }
 
 impl Edition {
-    fn from_document(document: &Document<'_>) -> Self {
+    fn new(document: &Document<'_>, lifecycle: &[Entry]) -> Self {
         let entry = document.record.entry;
         Self {
             seq: entry.seq,
@@ -99,6 +101,7 @@ impl Edition {
                 .filter(|url| is_web_address(url))
                 .map(escape_text),
             is_stored: document.is_stored,
+            erased_in: document.erased_in(lifecycle),
         }
     }
 }

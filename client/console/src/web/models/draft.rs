@@ -148,8 +148,8 @@ pub(super) async fn approve(
         let record = approval_record(&client, &subject, &draft.proposal)?;
         shared.claim_first_roles(&client).await?;
         require_approver(&shared, &client).await?;
-        let is_named = !shared.approvers()?.is_empty()
-            || client.roles().await?.is_reserved(Role::Approve, NOW);
+        let is_named =
+            !shared.approvers()?.is_empty() || client.roles().await?.names_anybody(Role::Approve);
 
         let entry = client.add_record(record, ChangeOptions::default()).await?;
 
@@ -239,11 +239,11 @@ pub(super) async fn require_approver(console: &Console, client: &Client) -> anyh
     // The replica may not have the latest revocation yet.
     let actor = &caller.actor;
     let roles = client.roles().await?;
-    if roles.is_reserved(Role::Approve, NOW) {
-        ensure!(
-            roles.holds(actor, Role::Approve, NOW),
-            "`{actor}` does not hold the role `approve`, and nothing was recorded."
-        );
+    ensure!(
+        roles.permits(actor, Role::Approve, NOW),
+        "`{actor}` does not hold the role `approve`, and nothing was recorded."
+    );
+    if roles.holds(actor, Role::Approve, NOW) {
         return Ok(());
     }
 

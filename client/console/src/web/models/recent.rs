@@ -42,7 +42,12 @@ impl KnownValues {
         let mut known = Self::default();
         for record in cases.iter().flatten().filter_map(Record::of) {
             if record.is_model_use() {
-                known.add("decide", &record.entry.actor);
+                known.add("decide", record.acting());
+            } else if record.is_a(RecordKind::Outcome) {
+                let action = record.get(field::OUTCOME_ACTION.raw()).map(value_text);
+                if let Some(action) = action {
+                    known.add("outcomes", &action);
+                }
             } else if record.is_a(RecordKind::Review) {
                 known.add("review", &record.entry.actor);
             }

@@ -19,6 +19,13 @@ const JSON_BYTES_MAX: usize = 32 << 10;
 /// The name of the authority, if the form gives none.
 const AUTHORITY: &str = "default";
 
+/// The hidden inputs that list outcomes. Each has a [`result_input`] with the same position.
+pub(super) const MAPPED_OUTCOME: &str = "outcome";
+
+pub(super) fn result_input(position: usize) -> String {
+    format!("outcome-{position}")
+}
+
 /// What an approval states.
 #[derive(Clone, Default, Deserialize, Serialize)]
 pub(super) struct Proposal {
@@ -47,6 +54,8 @@ impl Proposal {
         if limits_tools {
             terms.entry("tools").or_insert(json!([]));
         }
+
+        add_outcomes(&mut terms, form);
 
         let outcome = parse_hours(form, "outcome-hours")?;
         let outcome = outcome.map(|hours| json!({"kind": "outcome", "within_hours": hours}));
@@ -90,6 +99,14 @@ impl Proposal {
             terms.remove("tools");
             set("only-tools", "yes".to_owned());
             set("tools", tools);
+        }
+
+        if let Some(pairs) = terms.get("outcomes").and_then(outcome_pairs) {
+            terms.remove("outcomes");
+            for (position, (action, result)) in pairs.into_iter().enumerate() {
+                set(MAPPED_OUTCOME, action);
+                set(&result_input(position), result);
+            }
         }
 
         let mut requires = take_object(&mut terms, "requires");
@@ -168,6 +185,33 @@ fn parse_bounds(form: &Fields) -> anyhow::Result<Vec<Value>> {
         None => json!({"field": "confidence", "min": min}),
     });
     Ok(bounds)
+}
+
+/// Adds each outcome for which a result was chosen to the mandate's map.
+fn add_outcomes(terms: &mut Object, form: &Fields) {
+    for (position, action) in form.all(MAPPED_OUTCOME).iter().enumerate().rev() {
+        if let Some(result) = form.optional(&result_input(position)) {
+            let mut map = take_object(terms, "outcomes");
+            prepend(&mut map, &result, [action.clone()]);
+            put_object(terms, "outcomes", map);
+        }
+    }
+}
+
+/// Returns each outcome of a map with its result, if the inputs give the map back unchanged.
+fn outcome_pairs(map: &Value) -> Option<Vec<(String, String)>> {
+    let mut pairs: Vec<(String, String)> = Vec::new();
+    for (result, actions) in map.as_object()? {
+        let result = plain_text(&result.as_str().into())?;
+        for action in actions.as_array().filter(|actions| !actions.is_empty())? {
+            let action = plain_text(action)?;
+            if pairs.iter().any(|(known, _)| *known == action) {
+                return None;
+            }
+            pairs.push((action, result.clone()));
+        }
+    }
+    (!pairs.is_empty()).then_some(pairs)
 }
 
 /// Returns the form's authority, or `None` if all its inputs are empty.

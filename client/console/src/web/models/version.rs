@@ -1,12 +1,13 @@
 //! The page of a model version.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use candor_ledger::entry::{Entry, Model};
-use candor_records::mandate::{DOCUMENT_KINDS, Mandate, Preview, Rating};
+use candor_ledger::rules::roles::GATEWAY;
+use candor_records::mandate::{DOCUMENT_KINDS, Document, Mandate, Preview, Rating};
 use candor_records::names;
 use candor_runtime::now;
 
@@ -14,7 +15,7 @@ use super::approvals::{self, Approval};
 use super::documents::{DocumentGroup, document_groups};
 use super::draft::{self, MandateDraft};
 use super::recent::{self, KnownValues};
-use super::terms::{Proposal, split_list};
+use super::terms::{MAPPED_OUTCOME, Proposal, result_input, split_list};
 use super::{escape_text, lifecycles, model_subject, version_url};
 use crate::governance::Judge;
 use crate::replica::expired_cases::ExpiredCases;
@@ -35,7 +36,6 @@ use crate::web::upload::FILE_MIB_MAX;
 use crate::web::view::View;
 
 /// The actor under which `candor serve` records model calls.
-const GATEWAY: &str = "gateway";
 
 const VERSIONS_SQL: &str = "SELECT model_version, MAX(seq) FROM entries
     WHERE WITHIN AND model IN ($name, as_stored($name)) AND model_version IS NOT NULL AND kind IN ('decision', 'inference', 'model')
@@ -135,7 +135,7 @@ pub(super) async fn page(
         versions: versions.into_iter().map(link).collect(),
         outcome: done.outcome(&console, &user),
         terms: initial.map(Proposal::to_form).unwrap_or_default(),
-        document_groups: documents(&lifecycle, &approvals),
+        document_groups: documents(&view.tables, &lifecycle, &approvals).await?,
         expired: expired.sums().note(),
         tables: tables(&view, &name, &version).await?,
         preview: draft
@@ -194,12 +194,27 @@ async fn versions(tables: &Tables, name: &str) -> anyhow::Result<Vec<String>> {
     Ok(versions)
 }
 
-fn documents(lifecycle: &[Entry], approvals: &[Approval]) -> Vec<DocumentGroup> {
+async fn documents(
+    tables: &Tables,
+    events: &[Entry],
+    approvals: &[Approval],
+) -> anyhow::Result<Vec<DocumentGroup>> {
+    let mut lifecycle = events.to_vec();
+    let is_stored = |entry: &&Entry| Document::of(entry).is_some_and(|it| it.is_stored);
+    if let Some(stored) = events.iter().find(is_stored) {
+        let sql = "SELECT line FROM entries WHERE op = 'value.erase' AND subject = $subject";
+        let params = vec![("subject".to_owned(), stored.subject.to_string())];
+        tables
+            .each_entry(sql, params, |entry| lifecycle.push(entry))
+            .await?;
+    }
+
     let mandates = approvals
         .iter()
         .filter_map(|approval| approval.mandate.as_ref());
     let required = mandates.flat_map(Mandate::required_documents);
-    document_groups(lifecycle, &required.map(String::as_str).collect::<Vec<_>>())
+    let required: Vec<_> = required.map(String::as_str).collect();
+    Ok(document_groups(&lifecycle, &required))
 }
 
 /// Returns the version's results and its history, unless it has none.
@@ -297,8 +312,8 @@ impl VersionPage {
         if is_untried && is_member(GATEWAY) && !deciders.is_empty() && !deciders.contains(&GATEWAY)
         {
             warnings.push(format!(
-                "If this model is called through the gateway, also let {GATEWAY} decide. Otherwise \
-                 each such call is a violation."
+                "If this model is called through the gateway without an application's token, also \
+                 let {GATEWAY} decide. Otherwise each such call is a violation."
             ));
         }
         for name in mandate.deciders().chain(mandate.reviewers()) {
@@ -325,6 +340,25 @@ impl VersionPage {
             .get(input)
             .filter(|value| typed.iter().all(|other| other != value))
             .collect()
+    }
+
+    /// Returns the outcomes that the form offers, each with the result that it is mapped to.
+    fn outcome_choices(&self) -> Vec<(&str, &str)> {
+        let mapped = self.terms.all(MAPPED_OUTCOME).iter().map(String::as_str);
+        let mut choices: BTreeMap<_, _> = self.known.get("outcomes").map(|it| (it, "")).collect();
+        for (position, action) in mapped.enumerate() {
+            choices.insert(action, self.terms.get(&result_input(position)));
+        }
+        choices.into_iter().collect()
+    }
+
+    /// Returns the results that an outcome can be mapped to.
+    fn result_choices(&self) -> BTreeSet<String> {
+        let mut results = BTreeSet::from_iter(split_list(self.terms.get("results")));
+        results.extend(self.known.get("results").map(str::to_owned));
+        let mapped = self.outcome_choices().into_iter().map(|(_, result)| result);
+        results.extend(mapped.filter(|it| !it.is_empty()).map(str::to_owned));
+        results
     }
 
     /// Returns the URL of a report on the cases that an approval can cover.

@@ -9,7 +9,8 @@ use axum::http::HeaderMap;
 use axum::response::Redirect;
 use candor_client::{Caller, Client};
 use candor_ledger::fingerprint::name_problem;
-use candor_ledger::rules::roles::{Role, RoleChange, SIGN_IN_PREFIX};
+use candor_ledger::rules::roles::{NOW, Role, RoleChange, SIGN_IN_PREFIX};
+use candor_storage::file::AtomicWrite;
 
 use super::invitation::{self, Invitation};
 use super::members::{Member, members};
@@ -20,9 +21,15 @@ use crate::web::membership::right_for;
 use crate::web::origin::secure_attribute;
 use crate::web::status::Status;
 use crate::web::submission::{Outcome, Submission};
-use crate::web::{Console, Shared};
+use crate::web::{Console, Shared, session};
 
 const PAGE: &str = "/people";
+
+/// The actor of the link that `candor serve` prints.
+const UNNAMED: &str = "administrator";
+
+/// The file in the console's directory with the administrator's token under their own name.
+pub(in crate::web) const NAMED_TOKEN: &str = "administrator.token";
 
 pub(super) async fn invite(
     State(console): Shared,
@@ -32,24 +39,21 @@ pub(super) async fn invite(
     console.require_administrator().await?;
     let client = submission.user.client.clone();
     let actor = parse_name(&submission.fields)?;
-    let roles = parse_roles(&submission.fields);
-
-    let mut rights = vec!["audit"];
-    if submission.fields.has("erases") {
-        rights.push("write");
-    } else {
-        rights.extend(right_for(&roles));
-    }
+    let roles = parse_ticks(&submission.fields);
 
     let address = console.base_path.address(&headers);
     let is_loopback = secure_attribute(&headers).is_empty();
     let shared = Arc::clone(&console);
     let change = async move {
         let _changing = shared.tasks.settings.lock().await;
-        let token = create_token(&shared, &client, &actor, &rights).await?;
+        replace_unaccepted(&shared, &client, &actor).await?;
+        require_unused(&shared, &client, &actor).await?;
+
+        // The roles come first, so that the token is never without its limits.
+        let held = held_roles(&client, &actor).await?;
+        change_roles(&client, &actor, &held, &roles).await?;
+        let token = create_token(&client, &actor, &rights_for(&roles)).await?;
         let code = Invitation::create(&shared.folder, &actor, token)?;
-        shared.claim_first_roles(&client).await?;
-        change_roles(&client, &find(&shared, &client, &actor).await?, &roles).await?;
 
         let days = invitation::LIFETIME_DAYS;
         let mut text = format!("Send this link to {actor}. It works once, within {days} days.");
@@ -75,7 +79,8 @@ pub(super) async fn add_application(
     let shared = Arc::clone(&console);
     let change = async move {
         let _changing = shared.tasks.settings.lock().await;
-        let token = create_token(&shared, &client, &actor, &["read", "append"]).await?;
+        require_unused(&shared, &client, &actor).await?;
+        let token = create_token(&client, &actor, &["read", "append"]).await?;
 
         let text = format!(
             "Copy the token of {actor} now: it cannot be looked up later. It is the bearer token for \
@@ -106,17 +111,26 @@ pub(super) async fn set_roles(
             "Somebody changed the roles of {actor} since you opened this page. Nothing was saved."
         );
 
-        let roles = parse_roles(&form);
-        let added = roles.difference(&member.roles).copied().collect();
-        let has_right =
-            right_for(&added).is_none_or(|right| member.may(right) || member.may("write"));
-        ensure!(
-            has_right || member.tokens.is_empty(),
-            "The token of {actor} is too limited for these roles, so nothing was saved. Remove their \
-             access, and invite them again with the roles."
-        );
+        let may_issue = client.caller().await?.is_some_and(|it| it.may("admin"));
+        if member.is_colleague() && may_issue {
+            let roles = parse_ticks(&form);
+            change_roles(&client, actor, &member.roles, &roles).await?;
+            set_rights(&shared, &client, &member, &rights_for(&roles)).await?;
+        } else {
+            let mut roles = parse_roles(&form);
+            let added = roles.difference(&member.roles).copied().collect();
+            let has_right =
+                right_for(&added).is_none_or(|right| member.may(right) || member.may("write"));
+            ensure!(
+                has_right || member.tokens.is_empty(),
+                "The token of {actor} is too limited for these roles, so nothing was saved. The \
+                 ledger's administrator can change a colleague's rights."
+            );
 
-        change_roles(&client, &member, &roles).await?;
+            roles.extend(member.roles.iter().filter(|it| !Role::ALL.contains(it)));
+            change_roles(&client, actor, &member.roles, &roles).await?;
+        }
+
         let text = format!("The roles of {actor} are saved. Earlier verdicts stay as they are.");
         Ok(Outcome::new(Status::Ok, text))
     };
@@ -144,16 +158,9 @@ pub(super) async fn remove(
             "Removing {actor} could lock you out or stop a server, so it needs `candor token revoke`."
         );
 
-        let ids: Vec<_> = member
-            .tokens
-            .iter()
-            .map(|token| token.token_id.clone())
-            .collect();
-        if !ids.is_empty() {
-            client.admin().revoke_tokens(&ids).await?;
-        }
-        shared.sessions.end_all_of(&actor);
-        change_roles(&client, &member, &BTreeSet::new()).await?;
+        end_access(&shared, &client, &member).await?;
+        let mark = member.roles.iter().filter(|role| **role == Role::Invited);
+        change_roles(&client, &actor, &member.roles, &mark.copied().collect()).await?;
 
         if actor.starts_with(SIGN_IN_PREFIX) {
             let text = format!(
@@ -166,6 +173,55 @@ pub(super) async fn remove(
         Ok(Outcome::new(Status::Ok, text))
     };
     submission.once(&console, PAGE, change).await
+}
+
+/// Lets the administrator go on under a name of their own, with a token that the link then uses.
+pub(super) async fn take_name(
+    State(console): Shared,
+    submission: Submission,
+) -> Result<Redirect, PageError> {
+    console.require_administrator().await?;
+    let client = submission.user.client.clone();
+    let actor = parse_name(&submission.fields)?;
+
+    let shared = Arc::clone(&console);
+    let change = async move {
+        let _changing = shared.tasks.settings.lock().await;
+        let former = client.caller().await?.unwrap_or_default();
+        ensure!(
+            may_take_name(&shared, &former.actor),
+            "Nothing was changed: you have a name already."
+        );
+        require_unused(&shared, &client, &actor).await?;
+
+        let roles = held_roles(&client, &former.actor).await?;
+        change_roles(&client, &actor, &held_roles(&client, &actor).await?, &roles).await?;
+        let rights: Vec<_> = former.rights.iter().map(String::as_str).collect();
+        let token = create_token(&client, &actor, &rights).await?;
+        let path = shared.folder.join(NAMED_TOKEN);
+        let stored = AtomicWrite::new(&path).private().write(&token);
+        stored.context("cannot store your token")?;
+
+        let named = session::client(&shared, &token).await?;
+        let holder = named.caller().await?.unwrap_or_default();
+        shared
+            .sessions
+            .update_all_of(&former.actor, &holder, Some(&named));
+        *shared.link_client.lock() = Some(named);
+
+        let text = format!(
+            "You now act as {actor}, and the link signs you in so. If a mandate names {} as a \
+             reviewer, approve it again with the new name.",
+            former.actor
+        );
+        Ok(Outcome::new(Status::Ok, text))
+    };
+    submission.once(&console, PAGE, change).await
+}
+
+/// Returns whether the user is the unnamed administrator whom the console's link signs in.
+pub(super) fn may_take_name(console: &Console, actor: &str) -> bool {
+    actor == UNNAMED && console.link_client.lock().is_some()
 }
 
 fn parse_name(form: &Fields) -> anyhow::Result<String> {
@@ -185,26 +241,71 @@ fn parse_roles(form: &Fields) -> BTreeSet<Role> {
         .collect()
 }
 
+/// Returns the roles of an invited person.
+fn parse_ticks(form: &Fields) -> BTreeSet<Role> {
+    let mut roles = parse_roles(form);
+    roles.insert(Role::Invited);
+    roles.extend(form.has("erases").then_some(Role::Erase));
+    roles
+}
+
+/// Returns the rights that an invited person needs for these roles.
+fn rights_for(roles: &BTreeSet<Role>) -> Vec<&'static str> {
+    let mut duties = roles.clone();
+    duties.remove(&Role::Invited);
+    ["audit"].into_iter().chain(right_for(&duties)).collect()
+}
+
 async fn find(console: &Console, client: &Client, actor: &str) -> anyhow::Result<Member> {
     let mut all = members(console, client).await?.into_iter();
     all.find(|member| member.actor == actor)
         .context("Nobody of this name has access.")
 }
 
+async fn held_roles(client: &Client, actor: &str) -> anyhow::Result<BTreeSet<Role>> {
+    let roles = client.roles().await?;
+    let all = Role::ALL.iter().chain(&[Role::Erase, Role::Invited]);
+    Ok(all
+        .copied()
+        .filter(|it| roles.holds(actor, *it, NOW))
+        .collect())
+}
+
 /// Refuses a name that is in use, because two holders of one name could not be told apart.
-async fn create_token(
-    console: &Console,
-    client: &Client,
-    actor: &str,
-    rights: &[&str],
-) -> anyhow::Result<String> {
+async fn require_unused(console: &Console, client: &Client, actor: &str) -> anyhow::Result<()> {
     let is_taken =
         |member: &Member| member.actor.eq_ignore_ascii_case(actor) && !member.tokens.is_empty();
     if members(console, client).await?.iter().any(is_taken) {
         let message = "This name has access already. To replace a lost token or link, remove the access first.";
         return Err(invalid("name", message));
     }
+    Ok(())
+}
 
+/// Ends an invitation of this name that has expired, so that it can be repeated.
+async fn replace_unaccepted(console: &Console, client: &Client, actor: &str) -> anyhow::Result<()> {
+    for member in members(console, client).await? {
+        let has_expired = member
+            .invitation
+            .as_ref()
+            .is_some_and(Invitation::has_expired);
+        if member.actor == actor && has_expired {
+            end_access(console, client, &member).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn end_access(console: &Console, client: &Client, member: &Member) -> anyhow::Result<()> {
+    let ids: Vec<_> = member.tokens.iter().map(|it| it.token_id.clone()).collect();
+    if !ids.is_empty() {
+        client.admin().revoke_tokens(&ids).await?;
+    }
+    console.sessions.end_all_of(&member.actor);
+    Invitation::withdraw(&console.folder, &member.actor)
+}
+
+async fn create_token(client: &Client, actor: &str, rights: &[&str]) -> anyhow::Result<String> {
     let mut holder = Caller::default();
     client.tenant().clone_into(&mut holder.tenant);
     actor.clone_into(&mut holder.actor);
@@ -213,17 +314,48 @@ async fn create_token(
     Ok(secret.to_string())
 }
 
-async fn change_roles(
+/// Replaces the right to record in each of a colleague's tokens, and leaves their other rights.
+async fn set_rights(
+    console: &Console,
     client: &Client,
     member: &Member,
+    wanted: &[&str],
+) -> anyhow::Result<()> {
+    let is_recording = |right: &str| ["append", "write"].contains(&right);
+    for token in &member.tokens {
+        let mut holder = token.clone();
+        holder.rights.retain(|right| !is_recording(right));
+        let recording = wanted.iter().filter(|right| is_recording(right));
+        holder.rights.extend(recording.map(|it| (*it).to_owned()));
+        holder.rights.sort();
+
+        let mut before = token.rights.clone();
+        before.sort();
+        if holder.rights != before {
+            let admin = client.admin();
+            admin
+                .set_token_rights(&token.token_id, &holder.rights)
+                .await?;
+            console.sessions.update_all_of(&member.actor, &holder, None);
+        }
+    }
+    Ok(())
+}
+
+async fn change_roles(
+    client: &Client,
+    actor: &str,
+    held: &BTreeSet<Role>,
     wanted: &BTreeSet<Role>,
 ) -> anyhow::Result<()> {
-    // `administer` comes last, since its holder may be giving it up.
-    for role in Role::ALL.iter().rev() {
-        let change = match (member.roles.contains(role), wanted.contains(role)) {
-            (false, true) => RoleChange::grant(*role, &member.actor),
-            (true, false) => RoleChange::revoke(*role, &member.actor),
-            _ => continue,
+    // The mark of an invitation comes first, so that no grant reserves a role. `administer` comes
+    // last, since its holder may be giving it up.
+    let changed: Vec<_> = held.symmetric_difference(wanted).collect();
+    for role in changed.into_iter().rev() {
+        let change = if wanted.contains(role) {
+            RoleChange::grant(*role, actor)
+        } else {
+            RoleChange::revoke(*role, actor)
         };
         client.change_role(&change).await?;
     }

@@ -2,7 +2,9 @@
 //!
 //! Until then the token waits in a private file, which is named by the digest of the link's code.
 //! So a link outlasts a restart, and of two requests only the one that deletes the file gets it.
+//! The file of an expired one stays without its token, to show that nobody has that access.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -14,7 +16,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use candor_ledger::digest::sha256_parts;
 use candor_runtime::now;
-use candor_storage::file;
+use candor_storage::file::{self, AtomicWrite};
 use serde::{Deserialize, Serialize};
 
 use crate::retention::DAY_MICROS;
@@ -33,8 +35,9 @@ const DISCARD_INTERVAL: Duration = Duration::from_mins(10);
 #[derive(Deserialize, Serialize)]
 pub(super) struct Invitation {
     actor: String,
+    /// Empty once it has expired.
     token: String,
-    expires: u64,
+    pub(super) expires: u64,
 }
 
 #[derive(Deserialize)]
@@ -77,22 +80,45 @@ impl Invitation {
         serde_json::from_slice(&std::fs::read(path).ok()?).ok()
     }
 
-    fn has_expired(&self) -> bool {
-        now().0 >= self.expires
+    pub(super) fn has_expired(&self) -> bool {
+        now().0 >= self.expires || self.token.is_empty()
+    }
+
+    /// Returns the invitations that nobody has accepted, by actor.
+    pub(super) fn unaccepted(folder: &Path) -> BTreeMap<String, Self> {
+        let invitations = files(folder).map(|(_, invitation)| invitation);
+        invitations.map(|it| (it.actor.clone(), it)).collect()
+    }
+
+    /// Deletes an actor's invitations.
+    pub(super) fn withdraw(folder: &Path, actor: &str) -> anyhow::Result<()> {
+        for (path, _) in files(folder).filter(|(_, invitation)| invitation.actor == actor) {
+            std::fs::remove_file(&path).context("cannot delete the invitation")?;
+        }
+        Ok(())
     }
 }
 
-/// Deletes each invitation that has expired, and with it the only copy of its token.
+fn files(folder: &Path) -> impl Iterator<Item = (PathBuf, Invitation)> + use<> {
+    let files = std::fs::read_dir(folder.join(DIRECTORY)).into_iter();
+    files.flatten().flatten().filter_map(|file| {
+        let path = file.path();
+        let invitation = Invitation::load(&path)?;
+        Some((path, invitation))
+    })
+}
+
+/// Deletes the token of each invitation that has expired. There is no other copy of it.
 pub(in crate::web) async fn discard_expired(folder: PathBuf) {
     loop {
-        let files = std::fs::read_dir(folder.join(DIRECTORY))
-            .into_iter()
-            .flatten();
-        for path in files.flatten().map(|file| file.path()) {
-            if Invitation::load(&path).is_some_and(|invitation| invitation.has_expired())
-                && let Err(error) = std::fs::remove_file(&path)
-            {
-                tracing::warn!("cannot delete `{}`: {error}", path.display());
+        for (path, mut invitation) in files(&folder) {
+            if !invitation.has_expired() || invitation.token.is_empty() {
+                continue;
+            }
+            invitation.token.clear();
+            let bytes = serde_json::to_vec(&invitation).unwrap_or_default();
+            if let Err(error) = AtomicWrite::new(&path).private().write(bytes) {
+                tracing::warn!("cannot delete the token in `{}`: {error}", path.display());
             }
         }
         tokio::time::sleep(DISCARD_INTERVAL).await;

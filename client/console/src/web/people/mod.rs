@@ -18,6 +18,7 @@ use super::session::User;
 use super::settings::describe_role;
 use super::submission::{HiddenFields, Outcome, OutcomeParams};
 use super::{Console, Shared};
+pub(super) use changes::NAMED_TOKEN;
 pub(super) use members::{Member, members};
 
 #[derive(Template)]
@@ -28,6 +29,7 @@ struct PeoplePage {
     may_change_roles: bool,
     /// Creating and revoking tokens needs the right `admin`.
     may_change_access: bool,
+    may_take_name: bool,
     guard: HiddenFields,
 }
 
@@ -36,6 +38,7 @@ pub(super) fn routes() -> Router<Arc<Console>> {
         .route("/people", get(page))
         .route("/people/invite", post(changes::invite))
         .route("/people/application", post(changes::add_application))
+        .route("/people/name", post(changes::take_name))
         .route("/people/roles", post(changes::set_roles))
         .route("/people/remove", post(changes::remove))
         .route(
@@ -54,6 +57,7 @@ async fn page(State(console): Shared, user: User, Query(done): Query<OutcomePara
         members: members(&console, &user.client).await?,
         may_change_roles,
         may_change_access: may_change_roles && has_right,
+        may_take_name: has_right && changes::may_take_name(&console, &user.actor),
         guard: HiddenFields::new(&user),
     })
 }

@@ -203,7 +203,7 @@ fn access_record(submission: &Submission) -> anyhow::Result<NewRecord> {
     }
 
     let fields = RecordFields::new(RecordKind::Access)
-        .with(field::APPROVER, form.word_without("approver", person)?)
+        .with(field::APPROVER, submission.user.actor.as_str())
         .with(field::PERSON, person)
         .with(field::READER, "data-subject")
         .with(field::REASON_CODE, REASON)

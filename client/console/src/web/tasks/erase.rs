@@ -16,6 +16,7 @@ use candor_ledger::entry::Subject;
 
 use super::access::PersonForm;
 use super::candidates::{self, CandidateRow};
+use crate::retention::Rules;
 use crate::web::Shared;
 use crate::web::error::{PageError, PageResult, describe_cause, render};
 use crate::web::form::{Fields, InField as _};
@@ -52,6 +53,7 @@ struct Preview {
     candidates: Vec<CandidateRow>,
     candidate_count: usize,
     not_covered: Vec<String>,
+    minimums: Vec<String>,
 }
 
 /// The effect on one case or cached answer.
@@ -75,9 +77,15 @@ pub(super) async fn page(
     let mut preview = None;
     if !person.is_empty() {
         let request = user.client.preview_person_erasure(person);
-        let response = tokio::time::timeout(PREVIEW_TIMEOUT, request)
+        let mut response = tokio::time::timeout(PREVIEW_TIMEOUT, request)
             .await
             .context("This identifier has too many cases for a preview")??;
+        // The rules can also come from the console's file, and a dropped one still binds for a while.
+        if let Ok(rules) = Rules::in_force(&console.replica, &console.folder).await {
+            let binding = rules.binding()?;
+            let minimums = user.client.unexpired_minimums(&binding, &response.erasable);
+            response.minimums = minimums.await?;
+        }
         let rows = candidates::rows(&response.candidates, &user.client).await?;
         preview = Some(Preview::new(response, rows)?);
     }
@@ -108,7 +116,7 @@ pub(super) async fn confirm(
     let person = person.context("Enter the person's identifier.")?;
     form.require_confirmation()?;
     let reason = form.word_without("reason", &person)?;
-    let approver = form.word_without("approver", &person)?;
+    let approver = submission.user.actor.clone();
     let review = read_review(form)?;
 
     let change = async move {
@@ -220,7 +228,7 @@ fn describe_permanent_data(client: &Client) -> Vec<String> {
         "Ledger entries stay unless their case expires, with fields such as the case ID, the \
          model and the result.",
         pseudonym,
-        "The erasure itself is permanent, with its reason, its approver and your name.",
+        "The erasure itself is permanent, with its reason and your name.",
         "Earlier backups and downloaded reports keep their copies. Expire them separately.",
     ]
     .map(str::to_owned)
@@ -301,6 +309,7 @@ impl Preview {
             candidates,
             candidate_count: preview.candidates.len(),
             not_covered: describe_gaps(&preview.not_covered),
+            minimums: preview.minimums,
         })
     }
 }

@@ -505,8 +505,8 @@ fn review_caveats(
     let cases = |answer| tally.count(Some(Question::WithinBounds), answer);
 
     let mut caveats = Vec::new();
-    if first_decision(tables)?.is_none() {
-        caveats.push("No decision is recorded.".to_owned());
+    if first_use(tables)?.is_none() {
+        caveats.push("No decision or model call is recorded.".to_owned());
     }
     if self_reviewed > 0 {
         caveats.push(format!(
@@ -535,27 +535,31 @@ fn review_caveats(
     Ok(caveats)
 }
 
-/// Returns the case of the decision that was recorded first, and the time of that.
-fn first_decision(tables: &Tables) -> anyhow::Result<Option<(String, Micros)>> {
+/// Returns the case of the decision or call that was recorded first, and the time of that.
+fn first_use(tables: &Tables) -> anyhow::Result<Option<(String, Micros)>> {
+    const KINDS: [&str; 2] = [RecordKind::Decision.name(), RecordKind::Inference.name()];
     let parts = tables.snapshot.parts();
-    for part in parts.filter(|part| part.outline.may_have_kind(&["decision"])) {
+    for part in parts.filter(|part| part.outline.may_have_kind(&KINDS)) {
         let rows = block_in_place(|| part.read(&["decision", "kind", "time"]))?;
         let ids = rows.texts("decision");
         let kinds = rows.texts("kind");
         let times = rows.times("time");
-        let mut decisions =
-            (0..rows.len()).filter(|row| kinds.get(*row) == Some(RecordKind::Decision.name()));
-        if let Some((id, time)) = decisions.find_map(|row| ids.get(row).zip(times(row))) {
+        let mut uses =
+            (0..rows.len()).filter(|row| kinds.get(*row).is_some_and(|kind| KINDS.contains(&kind)));
+        if let Some((id, time)) = uses.find_map(|row| ids.get(row).zip(times(row))) {
             return Ok(Some((id.to_owned(), time)));
         }
     }
     Ok(None)
 }
 
-/// Retrieves and verifies the case of the decision that was recorded first.
+/// Retrieves and verifies the case of the decision or call that was recorded first.
 async fn check_retrieval(console: &Console, tables: &Tables) -> anyhow::Result<Check> {
-    let Some((id, recorded)) = first_decision(tables)? else {
-        return Ok((Status::Unknown, "No decision is recorded.".to_owned()));
+    let Some((id, recorded)) = first_use(tables)? else {
+        return Ok((
+            Status::Unknown,
+            "No decision or model call is recorded.".to_owned(),
+        ));
     };
 
     let subject = Subject::Decision(id.clone());

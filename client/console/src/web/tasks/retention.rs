@@ -126,7 +126,7 @@ pub(super) async fn hold(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let change = change_hold(submission.user.client.clone(), submission.fields.clone());
+    let change = hold_by(&submission);
     submission.once(&console, "/retention", change).await
 }
 
@@ -136,14 +136,19 @@ pub(super) async fn hold_case(
     submission: Submission,
 ) -> Result<Redirect, PageError> {
     let page = url("/case", &[("id", submission.fields.get("id"))]);
-    let change = change_hold(submission.user.client.clone(), submission.fields.clone());
+    let change = hold_by(&submission);
     submission.once(&console, &page, change).await
 }
 
-async fn change_hold(client: Client, form: Fields) -> anyhow::Result<Outcome> {
+fn hold_by(submission: &Submission) -> impl Future<Output = anyhow::Result<Outcome>> + use<> {
+    let user = &submission.user;
+    let form = submission.fields.clone();
+    change_hold(user.client.clone(), user.actor.clone(), form)
+}
+
+async fn change_hold(client: Client, approver: String, form: Fields) -> anyhow::Result<Outcome> {
     let subject = candor_records::parse_subject(form.get("id")).in_field("id")?;
     let id = escape_text(Some(form.get("id")));
-    let approver = form.word("approver")?;
     let reason = if form.get("reason").is_empty() {
         None
     } else {

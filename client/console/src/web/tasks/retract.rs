@@ -138,7 +138,7 @@ pub(super) async fn confirm(
     };
     let target = params.parse()?;
     let reason = form.word("reason")?;
-    let approver = form.word("approver")?;
+    let approver = submission.user.actor.clone();
     let last = Seq(form.get("last").parse()?);
 
     let client = submission.user.client.clone();

@@ -94,7 +94,7 @@ pub(super) async fn run_now(
     let form = &submission.fields;
     let client = submission.user.client.clone();
     form.require_confirmation()?;
-    let approver = form.word("approver")?;
+    let approver = submission.user.actor.clone();
     let rules = form.get("rules").to_owned();
 
     let shared = Arc::clone(&console);
@@ -132,12 +132,13 @@ pub(super) async fn switch(
 ) -> Result<Redirect, PageError> {
     let form = submission.fields.clone();
     let client = submission.user.client.clone();
+    let approver = submission.user.actor.clone();
     let shared = Arc::clone(&console);
     let change = async move {
         require_erase_right(&client).await?;
         let _changing = shared.tasks.settings.lock().await;
         match form.get("action") {
-            "on" => switch_on(&shared, &client, &form).await,
+            "on" => switch_on(&shared, &client, approver, &form).await,
             "off" if shared.is_recorded(Section::Schedule)? => {
                 record_schedule(&shared, &client, &form, &settings::Schedule::default()).await
             }
@@ -151,10 +152,10 @@ pub(super) async fn switch(
 async fn switch_on(
     console: &Arc<Console>,
     client: &Client,
+    approver: String,
     form: &Fields,
 ) -> anyhow::Result<Outcome> {
     form.require_confirmation()?;
-    let approver = form.word("approver")?;
     let every_days = form
         .get("every")
         .parse()
