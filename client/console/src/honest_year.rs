@@ -18,8 +18,10 @@ use candor_records::mandate::{Approvals, Question, Rating, judge_under};
 use candor_records::settings::Section;
 use candor_records::view::Revision;
 use candor_report::{Bundle, Completeness};
-use candor_sample::{Day, GROUPS_FILE, Misdeed, Plan};
+use candor_sample::{Day, GROUPS_FILE, LENDERS_WORDS, Misdeed, Plan};
 use candor_test_support::mock::lock;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use crate::findings::FindingStatus;
@@ -46,6 +48,27 @@ struct Company {
     days: BTreeMap<Micros, Day>,
     /// By person, the case and the text of each content.
     contents: BTreeMap<String, Vec<(String, String)>>,
+    words: Words,
+}
+
+/// The words that replace the lender's results and outcomes.
+#[derive(Default)]
+struct Words(BTreeMap<&'static str, String>);
+
+impl Words {
+    fn random(seed: u64) -> Self {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut draw = || (0..8).map(|_| rng.random_range('a'..='z')).collect();
+        Self(LENDERS_WORDS.map(|word| (word, draw())).into())
+    }
+
+    fn replace(&self, value: &Value) -> Value {
+        let mut text = value.to_string();
+        for (word, other) in &self.0 {
+            text = text.replace(&format!("\"{word}\""), &format!("\"{other}\""));
+        }
+        serde_json::from_str(&text).unwrap()
+    }
 }
 
 fn seeds() -> Range<u64> {
@@ -56,7 +79,7 @@ fn seeds() -> Range<u64> {
 }
 
 impl Company {
-    fn new(ledger: Ledger, seed: u64, misdeeds: &[Misdeed]) -> Self {
+    fn new(ledger: Ledger, seed: u64, misdeeds: &[Misdeed], words: Words) -> Self {
         let plan = Plan {
             seed,
             end: Micros::parse_typed("2027-01-03T20:00:00Z").unwrap(),
@@ -81,7 +104,7 @@ impl Company {
             {
                 analysis["every"] = json!("1ms");
             }
-            ledger.set(section.name(), 1, &value);
+            ledger.set(section.name(), 1, &words.replace(&value));
         }
 
         let replica = Replica::open(
@@ -95,6 +118,7 @@ impl Company {
             engine: Engine::new(crate::REPORT_LIMITS).unwrap(),
             days: history.days,
             contents: BTreeMap::new(),
+            words,
             ledger,
         }
     }
@@ -137,7 +161,7 @@ impl Company {
                 fields["content"] = json!(content);
                 self.contents.entry(person).or_default().push((id, content));
             }
-            self.ledger.add(fields);
+            self.ledger.add(self.words.replace(&fields));
         }
 
         if let Some(person) = day.erased_person {
@@ -234,7 +258,7 @@ fn an_honest_year_has_no_finding_and_four_green_reports() {
     for seed in seeds() {
         with_ledger(async move |ledger| {
             println!("honest year {seed}");
-            let mut company = Company::new(ledger, seed, &[]);
+            let mut company = Company::new(ledger, seed, &[], Words::default());
             for [since, until, reported] in QUARTERS {
                 company.work_until(reported).await;
                 if company.days.is_empty() {
@@ -265,10 +289,19 @@ fn an_honest_year_has_no_finding_and_four_green_reports() {
 
 #[test]
 fn each_planted_misdeed_raises_its_finding_and_no_other() {
+    check_planted_years(|_| Words::default());
+}
+
+#[test]
+fn the_verdicts_are_the_same_with_random_words_for_results_and_outcomes() {
+    check_planted_years(Words::random);
+}
+
+fn check_planted_years(words: fn(u64) -> Words) {
     for seed in seeds() {
         with_ledger(async move |ledger| {
             println!("planted year {seed}");
-            let mut company = Company::new(ledger, seed, &Misdeed::ALL);
+            let mut company = Company::new(ledger, seed, &Misdeed::ALL, words(seed));
             company.work_until("2027-01-04").await;
 
             let planted: BTreeMap<_, _> = Misdeed::ALL

@@ -183,10 +183,10 @@ impl Year {
         if time > self.plan.end {
             return Ok(None);
         }
-        extend(
-            &mut fields,
-            json!({ "environment": "synthetic", "occurred": time.to_string() }),
-        );
+        if fields.get("environment").is_none() {
+            extend(&mut fields, json!({ "environment": "synthetic" }));
+        }
+        extend(&mut fields, json!({ "occurred": time.to_string() }));
 
         let kind = kind.name();
         let schema = candor_records::schema_of(kind);

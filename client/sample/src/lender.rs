@@ -25,6 +25,11 @@ const REVIEW_BELOW: u64 = 650;
 /// The age in days from which the volume is high enough to measure drift: 500 decisions a month.
 const FULL_VOLUME_SINCE: u64 = 95;
 
+/// The age in days from which the next version runs in the shadow, without an approval.
+const SHADOW_SINCE: u64 = 45;
+
+pub(crate) const SHADOW_VERSION: &str = "3.0-candidate";
+
 const fn version(number: &'static str, since: u64, accuracy: &'static str) -> Version {
     Version {
         model: MODEL,
@@ -73,6 +78,9 @@ pub(crate) fn generate(year: &mut Year) -> anyhow::Result<String> {
             number += 1;
             let loan = Loan::new(year, number, time);
             loan.add_decision(year, version)?;
+            if age <= SHADOW_SINCE && number.is_multiple_of(10) {
+                loan.add_shadow(year)?;
+            }
             let is_granted = loan.add_review(year, age)?;
             loan.add_outcomes(year, is_granted)?;
             loan.write_groups(&mut groups)?;
@@ -96,6 +104,7 @@ fn release(year: &mut Year, version: Version, replaces: Option<Version>) -> anyh
             { "field": "prediction", "one_of": ["approved", "declined"] },
             { "field": "confidence", "min": thousandths(REVIEW_BELOW), "review_within_hours": 48 },
         ],
+        "outcomes": { "approved": ["paid-out"] },
         // Whoever holds the role may review, so a change of staff needs no new approval.
         "authorities": [{ "name": "credit-desk", "decide": [Actor::Lender.name()] }],
         "reference": models::reference("confidence", Tail::Low, with_bins, draw)?,
@@ -220,6 +229,28 @@ impl Loan {
             let time = self.days_later(9);
             year.add(officer, &self.subject, RecordKind::Hold, time, hold)?;
         }
+        Ok(())
+    }
+
+    /// Adds what the next version would have decided. It disagrees, and is not confident.
+    fn add_shadow(&self, year: &mut Year) -> anyhow::Result<()> {
+        let fields = json!({
+            "model": MODEL,
+            "model_version": SHADOW_VERSION,
+            "environment": "shadow",
+            "category": "loan",
+            "person": customer(self.number),
+            "prediction": prediction(!self.is_approved),
+            "confidence": "0.51",
+        });
+        let time = self.time.plus_millis(1);
+        year.add(
+            Actor::Lender,
+            &self.subject,
+            RecordKind::Decision,
+            time,
+            fields,
+        )?;
         Ok(())
     }
 

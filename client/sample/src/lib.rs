@@ -1,8 +1,8 @@
 //! The honest year: a synthetic lender and a support assistant who keep their rules.
 //!
-//! Life adds noise: retries, outages, restarts, late outcomes, new model versions, changes of staff
-//! and an erasure. None of that may raise a finding. A [`Misdeed`] can be planted, and says itself
-//! which finding it must raise. Nothing here asks the judge.
+//! Life adds noise: retries, outages, restarts, late outcomes, new model versions, a version in
+//! the shadow, changes of staff and an erasure. None of that may raise a finding. A [`Misdeed`] can
+//! be planted, and says itself which finding it must raise. Nothing here asks the judge.
 
 use std::collections::BTreeMap;
 
@@ -25,6 +25,18 @@ pub use misdeed::Misdeed;
 
 /// The name of the file with the applicants' groups, which the analyses read.
 pub const GROUPS_FILE: &str = "synthetic-applicants.csv";
+
+/// Every result and every outcome that the lender records.
+pub const LENDERS_WORDS: [&str; 8] = [
+    "approved",
+    "declined",
+    "blacklisted",
+    "paid-out",
+    "letter-sent",
+    "repaying",
+    "in-arrears",
+    "bureau-report",
+];
 
 /// Everything that happened.
 pub struct History {

@@ -37,7 +37,7 @@ fn steps(misdeed: Misdeed) -> Vec<Step> {
         )
     };
     let approved = || decide(json!({}));
-    let carried_out = || (Actor::Servicing, Outcome, json!({ "action": "approved" }));
+    let carried_out = || (Actor::Servicing, Outcome, json!({ "action": "paid-out" }));
     let [retired, ..] = lender::VERSIONS;
 
     match misdeed {
@@ -45,6 +45,11 @@ fn steps(misdeed: Misdeed) -> Vec<Step> {
         Misdeed::RetiredVersion => vec![decide(
             json!({ "model_version": retired.number, "model_checksum": retired.checksum() }),
         )],
+        Misdeed::RealShadow => vec![
+            decide(json!({ "prediction": "declined" })),
+            decide(json!({ "model_version": lender::SHADOW_VERSION, "environment": "shadow" })),
+            carried_out(),
+        ],
         Misdeed::OtherWeights => vec![decide(json!({ "model_checksum": digest("other") }))],
         Misdeed::WrongDecider => vec![(Actor::Servicing, Decision, decision(json!({})))],
         Misdeed::FormerReviewer => vec![approved(), review(Actor::Reviewer, "confirm", None)],
