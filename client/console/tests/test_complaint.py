@@ -286,7 +286,6 @@ class Complaint(BrowserTest):
         # Both customers said "Hello." at once, so the traces of that turn may be candidates too.
         page.get_by_label("rows that are not chosen").select_option("exclude")
         self.assert_accessible(page, "candidates")
-        page.get_by_label("Approver").fill("dpo")
         page.get_by_label("I understand").check()
         press(page, "Erase permanently")
         self.assertRegex(text(page), r"Erased \d+ values on all nodes")

@@ -60,6 +60,7 @@ class HonestQuarter(OneMachine):
         form.get_by_label("Review decisions").check()
         press(form, "Create the invitation")
         link = re.search(r"http\S+", text(page))[0]
+        self.assertIn("Has not accepted the invitation yet", text(page))
         self.assert_accessible(page, "people")
 
         kim = self.context().new_page()
@@ -140,6 +141,7 @@ class HonestQuarter(OneMachine):
         page.goto(f"{self.url}/cases?model=helper")
         self.assertRegex(text(page), r"(?i)turns cost.* yes .* helper 2026-01-15 2 ")
         self.check_preview(page)
+        self.check_ticks(page, kim, client)
         self.check_removal(page, kim)
 
     def check_preview(self, page):
@@ -151,6 +153,39 @@ class HonestQuarter(OneMachine):
         self.assertIn("66 would have kept to them and 34 would have broken them", text(page))
         self.assertNotIn("No reference", text(page.get_by_role("region", name="Draft")))
         self.assert_accessible(page, "draft")
+
+    def check_ticks(self, page, kim, client):
+        """Kim can do what is ticked, from the moment that it is, and the program loses nothing."""
+
+        def tick(label):
+            page.goto(f"{self.url}/people")
+            page.get_by_text("Change kim@example.com").click()
+            form = page.get_by_role("form", name="Roles of kim@example.com")
+            form.get_by_label(label).check()
+            press(form, "Save the roles")
+
+        def lift():
+            kim.goto(f"{self.url}/retention")
+            form = kim.get_by_role("form", name="Legal hold")
+            form.get_by_label("Case").fill("loan-1")
+            form.get_by_label("Action").select_option("lift")
+            press(form, "Submit")
+            return text(kim)
+
+        page.goto(f"{self.url}/people")
+        page.get_by_label("Your name").fill("lee")
+        press(page, "Use this name")
+        self.assertIn("You now act as lee", text(page))
+
+        client.set_hold("loan-1", approver="legal")
+        tick("Erase personal data")
+        self.assertIn("requires the role `lift-hold`", lift())
+        tick("Lift legal holds")
+        self.assertNotIn("requires the role", lift())
+        self.assertEqual(next(client.find(decision="loan-1", kind="hold")).actor, "kim@example.com")
+
+        client.set_hold("loan-2", approver="legal")
+        client.lift_hold("loan-2", approver="legal")
 
     def check_removal(self, page, kim):
         page.goto(f"{self.url}/people")

@@ -171,9 +171,6 @@ class Pages(BrowserTest):
         tab_to(self.case)
         page.keyboard.press("Enter")
         page.wait_for_url("**/case?id=**")
-        tab_to("Reviewer")
-        page.keyboard.press("Control+A")
-        page.keyboard.type("u-4")
         tab_to("Action")
         page.keyboard.type("Override")
         tab_to("New decision")
@@ -184,7 +181,7 @@ class Pages(BrowserTest):
         page.keyboard.press("Enter")
         page.get_by_role("heading", name="declined, then overridden to approved").wait_for()
         output = run(CANDOR, "record", "show", self.case, "--contents")
-        self.assertIn("u-4 overrode the decision: approved", output)
+        self.assertIn("service-a overrode the decision: approved", output)
         self.assertIn("Her income was proved by letter.", output)
 
     def test_former_flags_and_law_file_keys_still_work(self) -> None:
@@ -374,7 +371,6 @@ class Pages(BrowserTest):
         for case, found in (("mistyped", "label .field-error"), (self.case, "[role=status]")):
             page.goto(f"{self.url}/retention")
             page.get_by_label("Case (decision ID)").fill(case)
-            page.get_by_label("Approver").fill("legal")
             page.get_by_role("button", name="Submit").click()
             page.locator(found, has_text=case).wait_for()
         until = time.monotonic() + TIMEOUT_S

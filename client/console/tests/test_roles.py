@@ -148,14 +148,14 @@ class Roles(TenantTest):
 
         self.sign_in("chair")
         self.assertIn("permanent violation", text(self.get(page)))
-        refusal = self.submit(page, "/case", reviewer="chair", action="confirm")
+        refusal = self.submit(page, "/case", action="confirm")
         self.assertRegex(refusal, "Record it as a violation Nothing was recorded.*may not review")
 
         self.sign_in("anna")
         form = self.get(page)
         self.assertIn("from “Not evidenced” to “Yes”", text(form))
         self.assertRegex(form, r'(?s)<select name="prediction">.*"approved".*"declined"')
-        override = {"reviewer": "anna", "action": "override", "reason": "Her income suffices."}
+        override = {"action": "override", "reason": "Her income suffices."}
         self.assertIn("aproved", self.submit(page, "/case", **override, prediction="aproved"))
         self.assertEqual(self.verdict("unsure-1"), "Not evidenced")
         self.submit(page, "/case", **override, prediction="approved")

@@ -257,7 +257,6 @@ class Tasks(BrowserTest):
         form = page.get_by_role("form", name="Legal hold")
         form.get_by_label("Case").fill(case)
         form.get_by_label("Action").select_option(action)
-        form.get_by_label("Approver").fill("legal")
         self.assert_guarded(form)
         self.press_twice(form, "Submit")
         self.assertIn(", by dpo", text(page))
@@ -327,14 +326,13 @@ class Tasks(BrowserTest):
 
         form = page.locator("form[action$=answered]")
         form.get_by_label("received").fill("2026-05-14")
-        form.get_by_label("Approver").fill("anna")
         form.get_by_label("Note").fill("Posted to Ada Example.")
         self.assert_guarded(form)
         untrue = fields(form) | {"what": "nothing-held"}
         sent = self.signed_in.request.post(f"{self.url}/access-request/answered", form=untrue)
         self.assertIn('class="field-error">Records name this person', sent.text())
         self.press_twice(form, "Record the answer")
-        self.assertIn("report with contents anna dpo", text(page))
+        self.assertIn("report with contents dpo dpo", text(page))
         [entry] = self.records("--kind", "access", "--person", "Ada Example")
         self.assertRegex(json.dumps(entry), r'"actor": "dpo".*"received": "2026-05-14"')
         self.assertNotIn("Ada", json.dumps(entry))
@@ -346,7 +344,6 @@ class Tasks(BrowserTest):
             page.get_by_label("identifier").fill("bo@example.com")
             press(page, "Preview")
             form = page.locator("form[action$=confirm]")
-            form.get_by_label("Approver").fill("anna")
             form.get_by_label("I understand").check()
             return page, form
 
@@ -362,7 +359,7 @@ class Tasks(BrowserTest):
         self.assertIn("The erasure is incomplete: a legal hold blocks part of it", text(page))
         self.assertIn("Earlier backups and downloaded reports keep their copies", text(page))
         self.assert_accessible(page, "erase-result")
-        self.assertIn("with the approval of anna; reason: gdpr-17", self.contents("bo-1"))
+        self.assertIn("with the approval of dpo; reason: gdpr-17", self.contents("bo-1"))
         self.assertIn("Too little income.", self.contents("bo-2"))
         [request] = self.records("--kind", "erasure")
         self.assertRegex(json.dumps(request), r'"actor": "dpo".*"erasure_target": "sha3-256:')
@@ -399,7 +396,6 @@ class Tasks(BrowserTest):
         self.press_twice(page.locator("form[action$=rules]"), "Save the rules", save=save)
 
         form = page.get_by_role("form", name="Run now")
-        form.get_by_label("Approver").fill("anna")
         form.get_by_label("I understand").check()
         self.assert_guarded(form)
         stale = fields(form) | {"rules": "0"}
@@ -414,7 +410,6 @@ class Tasks(BrowserTest):
         self.assertIn("Too little income.", self.contents("old-2"))
 
         form = page.get_by_role("form", name="Schedule")
-        form.get_by_label("Approver").fill("nightly")
         form.get_by_label("I understand").check()
         self.assert_guarded(form, action="on")
         self.press_twice(form, "Switch on", action="on")
@@ -428,7 +423,7 @@ class Tasks(BrowserTest):
         self.assertIn("Too little income.", self.contents("old-2"))
         page = self.restart_after_the_next_run("console", "Finished Schedule console Erased")
         self.assertRegex(text(page), r"Next run \S+ 03:00:00 UTC")
-        self.assertIn("with the approval of nightly", self.contents("old-2"))
+        self.assertIn("with the approval of dpo", self.contents("old-2"))
         self.assert_guarded(page.get_by_role("form", name="Schedule"), action="off")
         press(page, "Switch off")
         self.assertIn("Schedule Off", text(page))

@@ -267,11 +267,9 @@ class Verdicts(TenantTest):
     def test_a_later_record_changes_the_verdict_on_a_case_that_was_already_judged(self) -> None:
         self.add([{**GOOD, "decision": "reviewed"}], self.service)
         self.await_text("/findings?answer=yes", "reviewed")
-        form = {"id": "reviewed", "reviewer": "anna", "action": "confirm", "form": "1"}
+        form = {"id": "reviewed", "action": "confirm", "form": "1"}
         page = self.get("/case", {**form, "prediction": "", "reason": "", "token": self.token()})
-        self.assertRegex(
-            text(page), r"anna confirmed the decision .{23}, entry \d+ recorded by service"
-        )
+        self.assertIn("service confirmed the decision", text(page))
         self.await_text("/findings?answer=no", "`service` may not review")
 
     def test_periods_go_by_when_a_decision_occurred(self) -> None:

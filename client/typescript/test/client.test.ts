@@ -50,6 +50,26 @@ test("a decision is recorded and verified, and a changed byte is refused", async
   assert.equal((await verify(evidence, "")).outcome, "could not check");
 });
 
+test("values of an application's own interfaces are recorded under their other names", async () => {
+  interface DecisionLog {
+    modelId: string;
+    modelVersion: string;
+    prediction: string | number | Record<string, unknown>;
+    environment: "production" | "staging" | "shadow";
+  }
+  interface LifecycleEvent {
+    eventType: "deployed" | "retired";
+    modelId: string;
+    details: Record<string, unknown>;
+  }
+  const log: DecisionLog = { modelId: "triage", modelVersion: "2", prediction: "urgent", environment: "shadow" };
+  const event: LifecycleEvent = { eventType: "retired", modelId: "triage", details: {} };
+
+  const decided = await candor.record({ subject: randomUUID(), kind: "decision", fields: log });
+  const retired = await candor.record({ subject: "model:triage/2", kind: "model", fields: event });
+  assert.deepEqual([decided.record.fields.model, retired.record.fields.event], ["triage", "retired"]);
+});
+
 test("a response that was changed, or proves something else, is an error", async () => {
   const forging = client({ fetch: rewriting((text) => text.replaceAll("declined", "approved")) });
   await assert.rejects(forging.record(decision()), VerificationError);

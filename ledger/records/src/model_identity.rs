@@ -121,7 +121,10 @@ impl<'e> Record<'e> {
     /// advisor, or one that a fallback replaced.
     #[doc(hidden)]
     pub fn further_models(self, revision: Revision) -> Vec<ModelIdentity<'e>> {
-        let Some(requested) = self.get(field::MODEL).filter(|_| revision >= Revision::V5) else {
+        if revision < Revision::V5 {
+            return Vec::new();
+        }
+        let Some(requested) = self.get(field::MODEL) else {
             return Vec::new();
         };
         let stated = self.get(field::MODEL_VERSION);

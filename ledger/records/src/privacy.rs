@@ -118,6 +118,10 @@ impl Fields {
 
 /// Decides how each field is stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "they are independent settings"
+)]
 pub struct PrivacyPolicy {
     /// Custom fields that the user wants to be permanent, in snake case.
     listed: BTreeSet<String>,

@@ -26,7 +26,10 @@ pub(crate) fn without_effect(
 
     let real = carried_out(&trials, &live, is_mapped);
     let real_seqs: BTreeSet<_> = real.iter().map(|decision| decision.entry.seq).collect();
-    let real_models: BTreeSet<_> = real.iter().map(|it| it.get(field::MODEL)).collect();
+    let real_models: BTreeSet<_> = real
+        .iter()
+        .map(|decision| decision.get(field::MODEL))
+        .collect();
     let has_real_use = !real.is_empty() || live.iter().any(|record| record.is_model_use());
 
     let takes_effect = |record: &Record<'_>| match record.kind() {

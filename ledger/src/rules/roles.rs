@@ -147,7 +147,7 @@ impl RoleChange {
         let role = text("role")?;
         let mut of_invited = [Role::Erase, Role::Invited].into_iter();
         let change = Self {
-            role: Role::named(role).or_else(|| of_invited.find(|it| it.name() == role))?,
+            role: Role::named(role).or_else(|| of_invited.find(|known| known.name() == role))?,
             holder: holder.to_owned(),
             is_grant: text("action")? == "grant",
         };
@@ -249,9 +249,9 @@ impl Roles {
         let mut first_grants = BTreeMap::new();
         for (role, holders) in &self.entries {
             for (holder, history) in holders {
-                let reserving = history
-                    .values()
-                    .find(|it| it.is_grant && !self.holds(holder, Role::Invited, it.seq));
+                let reserving = history.values().find(|change| {
+                    change.is_grant && !self.holds(holder, Role::Invited, change.seq)
+                });
                 if let Some(grant) = reserving {
                     let first = first_grants.entry(*role).or_insert(grant.seq);
                     *first = grant.seq.min(*first);
@@ -312,7 +312,8 @@ impl Roles {
         !self.holds(actor, Role::Invited, NOW) || self.holds(actor, Role::Erase, NOW)
     }
 
-    /// Returns every tenure but those of [`Role::Invited`], by role, holder and time. A repeated grant starts no new one.
+    /// Returns every tenure but those of [`Role::Invited`], by role, holder and time. A repeated
+    /// grant starts no new one.
     pub fn tenures(&self) -> Vec<Tenure<'_>> {
         let mut tenures = Vec::new();
         for (role, holders) in self.entries.range(..Role::Invited) {

@@ -171,8 +171,7 @@ const SEARCH: &[Right] = &[Read, Audit, AuditAll, Anchor, Entries];
 
 /// The call that adds records.
 pub(crate) const BATCH_ADD: &str = "/candor.record.v1.RecordService/batch_add";
-
-/// Its method for one erasure.
+/// The call that erases one content.
 pub(crate) const ERASE: &str = "/candor.record.v1.RecordService/erase";
 /// The call that stores results, and refreshes them.
 pub(crate) const STORE: &str = "/candor.cache.v1.ResultService/store";

@@ -114,7 +114,7 @@ impl Analysis {
         };
         for basis in [Basis::Final, Basis::First] {
             let name = |number| census.names.get(number);
-            let key = |(_, result): (_, Option<u32>)| result.map(|it| label_key(name(it)));
+            let key = |(_, result): (_, Option<u32>)| result.map(|label| label_key(name(label)));
             let differing: BTreeSet<_> = census
                 .classes
                 .keys()

@@ -114,6 +114,45 @@ fn rates_match_the_counts_and_too_few_decisions_evidence_nothing() {
 }
 
 #[test]
+fn neither_a_review_nor_a_second_decision_nor_a_trial_hides_a_failure() {
+    with_ledger(async |ledger| {
+        for number in 0..200 {
+            let band = if number % 2 == 0 { "a" } else { "b" };
+            let decide = |model: &str, prediction: &str, environment: &str| {
+                ledger.add(json!({
+                    "id": format!("{model}-{number}"), "model": model, "band": band,
+                    "prediction": prediction, "environment": environment,
+                }));
+            };
+            let biased = if band == "a" { "yes" } else { "no" };
+
+            decide("reviewed", "yes", "production");
+            ledger.add(json!({
+                "id": format!("reviewed-{number}"), "kind": "review", "prediction": biased,
+                "action": if band == "a" { "confirm" } else { "override" },
+            }));
+            decide("repeated", biased, "production");
+            decide("repeated", "yes", "production");
+            decide("tried", biased, "production");
+            decide("tried", "yes", "staging");
+        }
+
+        let tables = tables(&ledger.replica().await).await;
+        for (model, expected) in [
+            ("reviewed", "yes,no,yes"),
+            ("repeated", "yes,yes,no"),
+            ("tried", "no,no,no"),
+        ] {
+            let analysis = analysis(model, "yes", "band");
+            let found = analysis.run(&tables, &ledger.client).await.unwrap();
+            let columns = "four_fifths,final_four_fifths,first_four_fifths";
+            let found = rows(&[found.to_table().unwrap()], columns);
+            assert_eq!(found.first().unwrap(), expected, "{model}");
+        }
+    });
+}
+
+#[test]
 fn hidden_missing_or_foreign_decisions_that_could_change_a_yes_leave_it_not_evidenced() {
     with_ledger(async |ledger| {
         let mut ids = 0..;

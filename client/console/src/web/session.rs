@@ -292,7 +292,11 @@ impl Sessions {
     /// Lets an actor's sessions go on with other rights, or with another token.
     pub(super) fn update_all_of(&self, actor: &str, holder: &Caller, client: Option<&Client>) {
         for session in self.open.lock().values_mut() {
-            if session.caller.as_ref().is_some_and(|it| it.actor == actor) {
+            if session
+                .caller
+                .as_ref()
+                .is_some_and(|caller| caller.actor == actor)
+            {
                 session.name.clone_from(&holder.actor);
                 session.caller = Some(holder.clone());
                 session.client = client.unwrap_or(&session.client).clone();

@@ -62,7 +62,7 @@ fn token_counts(usage: &Exact) -> Option<Value> {
         ("input", ["input", "input_tokens", "prompt_tokens"]),
         ("output", ["output", "output_tokens", "completion_tokens"]),
     ] {
-        let count = spellings.iter().find_map(|it| usage.get(it)?.as_u64());
+        let count = spellings.iter().find_map(|key| usage.get(key)?.as_u64());
         counts.extend(count.map(|count| (name.to_owned(), count.into())));
     }
     (!counts.is_empty()).then(|| counts.into())

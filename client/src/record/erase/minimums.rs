@@ -28,7 +28,11 @@ impl Client {
         retention: &Retention,
         erasable: &[(Subject, String)],
     ) -> Result<Vec<String>, Error> {
-        let minimums: Vec<_> = retention.rules.iter().filter(|it| !it.at_most).collect();
+        let minimums: Vec<_> = retention
+            .rules
+            .iter()
+            .filter(|rule| !rule.at_most)
+            .collect();
         if minimums.is_empty() {
             return Ok(Vec::new());
         }
@@ -39,12 +43,17 @@ impl Client {
         for subject in subjects.collect::<BTreeSet<_>>() {
             let trail = self.trail_or_empty(subject).await?;
             let records = records_of(&trail);
-            let with_contents = records.iter().filter(|it| !it.body.content.is_empty());
+            let with_contents = records
+                .iter()
+                .filter(|record| !record.body.content.is_empty());
             let Some(newest) = with_contents.map(|record| record.entry.time).max() else {
                 continue;
             };
 
-            let now = trail.checkpoint.as_ref().map(|it| it.sealed());
+            let now = trail
+                .checkpoint
+                .as_ref()
+                .map(|checkpoint| checkpoint.sealed());
             for (position, rule) in minimums.iter().enumerate() {
                 let end = newest.plus_millis(u64::from(rule.days) * DAY_MILLIS);
                 if Some(end) > now && records.iter().any(|record| matches(rule, *record)) {

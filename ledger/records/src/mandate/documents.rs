@@ -66,7 +66,10 @@ impl<'e> Document<'e> {
             let Body::Erase(erase) = &entry.body else {
                 return false;
             };
-            stored.iter().flatten().any(|it| it.digest == erase.digest)
+            stored
+                .iter()
+                .flatten()
+                .any(|content| content.digest == erase.digest)
         };
         let erasure = lifecycle.into_iter().find(is_erasure)?;
         self.is_stored.then_some(erasure.seq)

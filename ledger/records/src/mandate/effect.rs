@@ -71,7 +71,9 @@ impl<'e> Case<'e> {
             .filter_map(outcome_action)
             .collect();
 
-        let agreeing = actions.iter().find(|it| agrees(mandate, it, &result));
+        let agreeing = actions
+            .iter()
+            .find(|action| agrees(mandate, action, &result));
         Some(Execution {
             is_carried_out: agreeing.is_some(),
             action: agreeing.or(actions.first()).cloned(),

@@ -552,7 +552,8 @@ impl<'a> Judge<'a> {
             self.add(Authorised, NotEvidenced, record, cites, reason);
         }
 
-        let reason = if let Some(mandate) = approval.terms().filter(|it| it.limits_deciders()) {
+        let reason = if let Some(mandate) = approval.terms().filter(|terms| terms.limits_deciders())
+        {
             let actor = self.named_decider(record, mandate);
             let actor = actor.unwrap_or(&record.entry.actor);
             format!("`{approver}` approved, and `{actor}` may decide")
@@ -570,7 +571,9 @@ impl<'a> Judge<'a> {
             actors.insert(0, record.acting());
         }
         actors.into_iter().find(|actor| {
-            let mut named = mandate.authorities_for(record).flat_map(|it| &it.decide);
+            let mut named = mandate
+                .authorities_for(record)
+                .flat_map(|authority| &authority.decide);
             named.any(|name| name == actor)
         })
     }

@@ -42,7 +42,8 @@ impl Mandate {
     pub(super) fn maps(&self, action: &Label<'_>, result: &Label<'_>) -> bool {
         let mut listed = self.outcomes.iter().flat_map(|map| &map.0);
         listed.any(|(name, actions)| {
-            Label::new(name) == *result && actions.iter().any(|it| Label::new(it) == *action)
+            Label::new(name) == *result
+                && actions.iter().any(|listed| Label::new(listed) == *action)
         })
     }
 

@@ -92,7 +92,10 @@ pub(super) fn objections(
     for record in records {
         let seq = record.entry.seq;
         if record.is_a(RecordKind::Outcome) && follows_result {
-            let mandate = mandates.range(..seq).next_back().and_then(|(_, it)| *it);
+            let mandate = mandates
+                .range(..seq)
+                .next_back()
+                .and_then(|(_, terms)| *terms);
             progress.add_outcome(*record, rulings.latest(), mandate);
         } else if record.is_a(RecordKind::Outcome) {
             findings.extend(

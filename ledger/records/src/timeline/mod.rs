@@ -390,8 +390,11 @@ impl Timeline<'_> {
 
     fn erasures(&self) -> Erasures<'_> {
         let mut erasures = Erasures::new();
-        let has_models = self.revision >= Revision::V5;
-        let models = self.models.iter().filter(|_| has_models);
+        let models = if self.revision >= Revision::V5 {
+            self.models.as_slice()
+        } else {
+            &[]
+        };
         for entry in self.entries.iter().chain(models) {
             if let Body::Erase(erase) = &entry.body {
                 erasures.entry(erase.digest).or_insert((entry.seq, erase));

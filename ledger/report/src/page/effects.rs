@@ -19,7 +19,9 @@ impl Trials {
     pub(super) fn add(&mut self, selection: &Selection<'_>, approvals: &Approvals) {
         let mut unapproved = Vec::new();
         for case in selection.unretracted_cases() {
-            let uses = case.unretracted_records().filter(|it| it.is_model_use());
+            let uses = case
+                .unretracted_records()
+                .filter(|record| record.is_model_use());
             for record in uses.filter(|record| record.is_trial()) {
                 if !case.folded.without_effect().contains(&record.entry.seq) {
                     self.carried_out += usize::from(record.is_a(RecordKind::Decision));

@@ -82,7 +82,9 @@ pub(super) fn document_groups(lifecycle: &[Entry], required: &[&str]) -> Vec<Doc
             kind: escape_text(kind),
             title: escape_text(&document_title(kind)),
             is_required: required.contains(&kind),
-            editions: editions.map(|it| Edition::new(it, lifecycle)).collect(),
+            editions: editions
+                .map(|document| Edition::new(document, lifecycle))
+                .collect(),
         }
     };
     kinds.into_iter().map(group).collect()

@@ -200,7 +200,7 @@ async fn documents(
     approvals: &[Approval],
 ) -> anyhow::Result<Vec<DocumentGroup>> {
     let mut lifecycle = events.to_vec();
-    let is_stored = |entry: &&Entry| Document::of(entry).is_some_and(|it| it.is_stored);
+    let is_stored = |entry: &&Entry| Document::of(entry).is_some_and(|document| document.is_stored);
     if let Some(stored) = events.iter().find(is_stored) {
         let sql = "SELECT line FROM entries WHERE op = 'value.erase' AND subject = $subject";
         let params = vec![("subject".to_owned(), stored.subject.to_string())];
@@ -345,7 +345,11 @@ impl VersionPage {
     /// Returns the outcomes that the form offers, each with the result that it is mapped to.
     fn outcome_choices(&self) -> Vec<(&str, &str)> {
         let mapped = self.terms.all(MAPPED_OUTCOME).iter().map(String::as_str);
-        let mut choices: BTreeMap<_, _> = self.known.get("outcomes").map(|it| (it, "")).collect();
+        let mut choices: BTreeMap<_, _> = self
+            .known
+            .get("outcomes")
+            .map(|action| (action, ""))
+            .collect();
         for (position, action) in mapped.enumerate() {
             choices.insert(action, self.terms.get(&result_input(position)));
         }
@@ -357,7 +361,11 @@ impl VersionPage {
         let mut results = BTreeSet::from_iter(split_list(self.terms.get("results")));
         results.extend(self.known.get("results").map(str::to_owned));
         let mapped = self.outcome_choices().into_iter().map(|(_, result)| result);
-        results.extend(mapped.filter(|it| !it.is_empty()).map(str::to_owned));
+        results.extend(
+            mapped
+                .filter(|result| !result.is_empty())
+                .map(str::to_owned),
+        );
         results
     }
 

@@ -111,7 +111,10 @@ pub(super) async fn set_roles(
             "Somebody changed the roles of {actor} since you opened this page. Nothing was saved."
         );
 
-        let may_issue = client.caller().await?.is_some_and(|it| it.may("admin"));
+        let may_issue = client
+            .caller()
+            .await?
+            .is_some_and(|caller| caller.may("admin"));
         if member.is_colleague() && may_issue {
             let roles = parse_ticks(&form);
             change_roles(&client, actor, &member.roles, &roles).await?;
@@ -127,7 +130,7 @@ pub(super) async fn set_roles(
                  ledger's administrator can change a colleague's rights."
             );
 
-            roles.extend(member.roles.iter().filter(|it| !Role::ALL.contains(it)));
+            roles.extend(member.roles.iter().filter(|role| !Role::ALL.contains(role)));
             change_roles(&client, actor, &member.roles, &roles).await?;
         }
 
@@ -267,7 +270,7 @@ async fn held_roles(client: &Client, actor: &str) -> anyhow::Result<BTreeSet<Rol
     let all = Role::ALL.iter().chain(&[Role::Erase, Role::Invited]);
     Ok(all
         .copied()
-        .filter(|it| roles.holds(actor, *it, NOW))
+        .filter(|role| roles.holds(actor, *role, NOW))
         .collect())
 }
 
@@ -297,7 +300,11 @@ async fn replace_unaccepted(console: &Console, client: &Client, actor: &str) -> 
 }
 
 async fn end_access(console: &Console, client: &Client, member: &Member) -> anyhow::Result<()> {
-    let ids: Vec<_> = member.tokens.iter().map(|it| it.token_id.clone()).collect();
+    let ids: Vec<_> = member
+        .tokens
+        .iter()
+        .map(|token| token.token_id.clone())
+        .collect();
     if !ids.is_empty() {
         client.admin().revoke_tokens(&ids).await?;
     }
@@ -326,7 +333,9 @@ async fn set_rights(
         let mut holder = token.clone();
         holder.rights.retain(|right| !is_recording(right));
         let recording = wanted.iter().filter(|right| is_recording(right));
-        holder.rights.extend(recording.map(|it| (*it).to_owned()));
+        holder
+            .rights
+            .extend(recording.map(|right| (*right).to_owned()));
         holder.rights.sort();
 
         let mut before = token.rights.clone();

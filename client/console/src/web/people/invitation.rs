@@ -87,7 +87,7 @@ impl Invitation {
     /// Returns the invitations that nobody has accepted, by actor.
     pub(super) fn unaccepted(folder: &Path) -> BTreeMap<String, Self> {
         let invitations = files(folder).map(|(_, invitation)| invitation);
-        invitations.map(|it| (it.actor.clone(), it)).collect()
+        invitations.map(|open| (open.actor.clone(), open)).collect()
     }
 
     /// Deletes an actor's invitations.

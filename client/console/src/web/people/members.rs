@@ -72,7 +72,7 @@ pub(in crate::web) async fn members(
         }
 
         // The mark stays when an invited person is removed.
-        if !member.tokens.is_empty() || member.roles.iter().any(|it| *it != Role::Invited) {
+        if !member.tokens.is_empty() || member.roles.iter().any(|role| *role != Role::Invited) {
             members.push(Member { actor, ..member });
         }
     }

@@ -27,7 +27,7 @@ const CHANGES: &str = "/case /fairness /access-request/answered /erase/confirm /
 const SEARCHES: &str = "/cases /search /queries/person /report /access-request /erase /cache";
 
 /// Enough for every form to be read.
-const FIELDS: &str = "id=a&reviewer=r&action=confirm&prediction=&reason=&form=1&positive=yes";
+const FIELDS: &str = "id=a&action=confirm&prediction=&reason=&form=1&positive=yes";
 
 /// Makes the cluster refuse every request for entries, or no longer.
 fn refuse(ledger: &Ledger, code: Option<ErrorCode>) {

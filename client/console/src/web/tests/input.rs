@@ -13,9 +13,9 @@ fn an_invalid_form_or_address_is_refused_with_its_reason() {
         let user = Browser::new(&ledger).await.signed_in().await;
         let token = user.hidden("token").await;
         let base = user.hidden("base").await;
-        let review = "/case id=a&reviewer=r&form=1&prediction=";
-        let access = "/access-request/answered person=ann&approver=dpo";
-        let erase = "/erase/confirm person=bo@example.com&approver=dpo";
+        let review = "/case id=a&form=1&prediction=";
+        let access = "/access-request/answered person=ann";
+        let erase = "/erase/confirm person=bo@example.com";
         let draft = "/model/draft name=m&version=1";
         let approve = "/model/approve name=m&version=1";
         let document = "/model/document name=m&version=1";

@@ -43,6 +43,33 @@ fn relay(
 }
 
 #[test]
+fn a_fallback_in_a_stream_ends_the_call_and_each_model_has_its_own_tokens() {
+    let step = |kind, model, output| json!({"type": kind, "model": model, "input_tokens": 30, "output_tokens": output});
+    let steps = [
+        step("message", "small", 2),
+        step("fallback_message", "large", 9),
+    ];
+    let fallback =
+        json!({"type": "fallback", "from": {"model": "small"}, "to": {"model": "large"}});
+    let stream = sse(&[
+        json!({"type": "message_start", "message": {"id": "msg_1", "model": "small"}}),
+        json!({"type": "content_block_start", "index": 0, "content_block": fallback}),
+        json!({"type": "content_block_stop", "index": 0}),
+        json!({"type": "message_delta", "delta": {"stop_reason": "end_turn"}, "usage": {"iterations": steps}}),
+        json!({"type": "message_stop"}),
+    ]);
+
+    let (_, response) = relay(MESSAGES, SSE, &stream, false);
+    assert_eq!(response.model.as_deref(), Some("large"));
+    assert_eq!(tokens(&response), [60, 11, 0, 0, 0]);
+    let shares = response.shares.iter();
+    let shares: Vec<_> = shares
+        .map(|share| (share.model.as_deref(), share.tokens.output))
+        .collect();
+    assert_eq!(shares, [(None, Some(9)), (Some("small"), Some(2))]);
+}
+
+#[test]
 fn an_error_after_status_200_is_a_failure() {
     let half = chunk(json!({"content": "Your claim is"}), None);
     let error = json!({"error": {"message": "out of memory", "type": "server_error", "code": 500}});

@@ -222,7 +222,7 @@ impl Approvals {
             if self.revision() >= Revision::V5 {
                 let earlier = lifecycle
                     .iter()
-                    .filter(|it| it.seq < event.seq && has_role(it));
+                    .filter(|other| other.seq < event.seq && has_role(other));
                 required = earlier
                     .map(Event::required_approvers)
                     .fold(required, usize::max);

@@ -67,7 +67,10 @@ impl<'e> Progress<'e> {
             carries_out(mandate, &action, result)
                 || (other.is_none() && agrees(mandate, &action, result))
         });
-        let is_settled = self.done.as_ref().is_some_and(|it| it.standing == standing);
+        let is_settled = self
+            .done
+            .as_ref()
+            .is_some_and(|done| done.standing == standing);
 
         if let Some(result) = agreed {
             self.mismatch = None;

@@ -120,6 +120,86 @@ fn an_outcome_must_agree_with_the_result_that_stands_after_review() {
     }
 }
 
+fn outcome(action: &str) -> Value {
+    json!({"kind": "outcome", "by": "service", "action": action})
+}
+
+#[test]
+fn only_the_mapped_outcome_that_carries_a_decision_out_is_compared() {
+    let mandate = json!({"outcomes": {"shortlist": ["invited"], "reject": ["regret"]}});
+    let rejected = &decision("reject");
+    let overridden = &review("anna", "override", Some("shortlist"));
+    let stopped = &review("anna", "stop", None);
+    let invited = &outcome("invited");
+    let regret = &outcome("regret");
+    let unmapped = &outcome("rejection_paid");
+
+    for (steps, expected) in [
+        (vec![regret], Yes),
+        (vec![invited], NotEvidenced),
+        (vec![invited, overridden], Yes),
+        (vec![overridden, regret], No),
+        (vec![overridden, regret, invited], No),
+        (vec![overridden, invited, regret], Yes),
+        (vec![overridden, unmapped], Yes),
+        (vec![regret, overridden], NotEvidenced),
+        (vec![regret, overridden, invited], Yes),
+        (vec![stopped, regret], No),
+        (vec![stopped, unmapped], Yes),
+    ] {
+        let case = [vec![rejected], steps].concat();
+        assert_eq!(verdict(&mandate, &case).governed(), expected, "{case:?}");
+    }
+}
+
+#[test]
+fn a_trial_is_judged_only_if_an_outcome_carries_it_out() {
+    let mandate = json!({"outcomes": {"shortlist": ["invited"]}});
+    let live = &decision("reject");
+    let labels = json!({"model_version": "2", "environment": "shadow"});
+    let shadow = &with(&decision("shortlist"), labels);
+    let invited = &outcome("invited");
+    let rejected = &outcome("reject");
+    let overridden = &review("anna", "override", Some("shortlist"));
+
+    for (case, expected) in [
+        (vec![live, shadow], Yes),
+        (vec![live, shadow, rejected, invited], Yes),
+        (vec![live, shadow, overridden, invited], Yes),
+        (vec![live, shadow, invited], No),
+        (vec![shadow, &outcome("shortlist")], No),
+    ] {
+        assert_eq!(verdict(&mandate, &case).governed(), expected, "{case:?}");
+    }
+    assert_eq!(verdict(&mandate, &[shadow]).findings, []);
+}
+
+#[test]
+fn only_the_gateway_can_vouch_for_the_caller_who_decided() {
+    for (decider, writer, caller, expected) in [
+        ("shop", "gateway", "shop", Yes),
+        ("gateway", "gateway", "shop", Yes),
+        ("shop", "gateway", "other", No),
+        ("shop", "other", "shop", No),
+    ] {
+        let mandate = json!({"authorities": [{"name": "desk", "decide": [decider]}]});
+        let record = with(
+            &decision("yes"),
+            json!({"by": writer, "gateway_caller": caller}),
+        );
+        let answer = verdict(&mandate, &[&record]).answer(Authorised);
+        assert_eq!(answer, expected, "{decider} {record}");
+    }
+}
+
+#[test]
+fn each_model_with_a_share_in_a_call_needs_an_approval() {
+    let call = json!({"kind": "inference", "by": "service", "model": "m", "observed_model": "1"});
+    let advised = with(&call, json!({"candor_models": [{"model": "advisor"}]}));
+    assert_eq!(verdict(&json!({}), &[&call]).governed(), Yes);
+    assert_eq!(verdict(&json!({}), &[&advised]).answer(Approved), No);
+}
+
 #[test]
 fn editing_the_list_of_approvers_changes_only_later_approvals() {
     let mut approvals = Approvals::default();
