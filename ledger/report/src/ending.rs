@@ -34,7 +34,10 @@ impl Ending {
     pub(crate) fn new(entries: &[&Entry], approvals: Option<&Approvals>) -> Option<Self> {
         let last = entries.last()?;
         let missing = count_missing(entries);
-        let case = Case::new(entries.iter().copied());
+        let mut case = Case::new(entries.iter().copied());
+        if let Some(approvals) = approvals {
+            case = case.under(approvals);
+        }
 
         let (text, reversals, json) = match last.subject {
             Subject::Decision(_) => {

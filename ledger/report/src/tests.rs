@@ -209,6 +209,15 @@ fn an_edited_page_does_not_verify() {
 }
 
 #[test]
+fn a_timeline_page_of_layout_4_still_takes_a_trial_for_its_result() {
+    let page = stored(4, "timeline");
+    assert!(page.contains("Result: approved"));
+
+    let evidence = crate::TimelinePage::evidence(&page).unwrap();
+    crate::TimelinePage::check(&page, &evidence).unwrap();
+}
+
+#[test]
 fn the_code_behind_layout_1_is_unchanged() {
     let changed = RELEASED_SOURCES.into_iter().filter_map(|(source, pinned)| {
         let digest = id(&significant_code(&path("..").join(source)));

@@ -257,10 +257,8 @@ impl Timeline<'_> {
                 .map(|(seq, first)| (seq, Some(first)));
             mark_copies(&repeats.collect(), &mut chapters);
         }
-        for step in chapters.iter_mut().flat_map(|chapter| &mut chapter.steps) {
-            if case.without_effect().contains(&step.seq) {
-                step.headline.insert_str(0, "on trial, without effect: ");
-            }
+        if self.revision >= Revision::V5 {
+            mark_trials(&case, &mut chapters);
         }
         chapters
     }
@@ -471,6 +469,17 @@ fn mark_copies(copies: &BTreeMap<Seq, Option<Seq>>, chapters: &mut [Chapter]) {
                 format!("entry {seq}")
             });
             step.details.insert(0, ("counted in".to_owned(), place));
+        }
+    }
+}
+
+/// States only the label. Whether a trial took effect depends on mandates, which a file may lack.
+fn mark_trials(case: &Case<'_>, chapters: &mut [Chapter]) {
+    let trials = case.records().filter(|record| record.is_trial());
+    let trials: BTreeSet<_> = trials.map(|record| record.entry.seq).collect();
+    for step in chapters.iter_mut().flat_map(|chapter| &mut chapter.steps) {
+        if trials.contains(&step.seq) {
+            step.headline.insert_str(0, "labelled as a trial: ");
         }
     }
 }

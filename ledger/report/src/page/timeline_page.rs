@@ -9,6 +9,7 @@ use candor_ledger::entry::{Body, Entry, Subject, tenant};
 use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::text::{base64, parse_base64};
 use candor_ledger::verify::{Fault, Finding};
+use candor_records::mandate::Approvals;
 use candor_records::names;
 use candor_records::timeline::Timeline;
 use candor_records::view::Revision;
@@ -124,7 +125,10 @@ impl TimelinePage {
         let proved = Contents::open(&file.contents, |seq| by_seq.get(&seq).copied())?;
 
         let mut timeline = Timeline::default();
-        timeline.revision = Revision::V4;
+        timeline.revision = match self.layout {
+            FIRST_LAYOUT => Revision::V4,
+            _ => Revision::V5,
+        };
         timeline.entries = entries.iter().collect();
         let contents = CaseContents::new(&timeline.entries, &proved, self.texts.clone());
 
@@ -140,7 +144,9 @@ impl TimelinePage {
             evidence.origin, evidence.tenant, evidence.size
         );
         page.text("p class=\"quiet\"", &source);
-        match Ending::new(&timeline.entries, None) {
+        // The models' mandates are not proved here, so the result goes by the labels alone.
+        let approvals = Approvals::under(timeline.revision);
+        match Ending::new(&timeline.entries, Some(&approvals)) {
             Some(ending) if ending.missing > 0 => {
                 page.text("p class=\"notice\"", "This is only an extract.");
             }
@@ -183,9 +189,9 @@ impl TimelinePage {
             .collect();
         let mut timeline = Timeline::default();
         timeline.revision = revision;
-        (timeline.models, timeline.results) = entries
-            .iter()
-            .partition(|entry| matches!(entry.body, Body::RecordAdd(_)));
+        (timeline.models, timeline.results) = entries.iter().partition(|entry| {
+            matches!(entry.body, Body::RecordAdd(_)) || matches!(entry.subject, Subject::Model(_))
+        });
         write_chapters(page, &timeline, "h3", |_| Vec::new());
         page.line("</section>");
     }
