@@ -13,7 +13,7 @@ use tokio::task::block_in_place;
 use super::failed_tests::FailedTests;
 use super::steps;
 use super::store::Facts;
-use crate::monitoring::rates::Basis;
+use crate::monitoring::fairness::Basis;
 use crate::monitoring::saved::{AnalysisResult, SavedAnalysis};
 use crate::monitoring::{Parity, Selection, drift};
 use crate::numbering::Numbering;
@@ -223,8 +223,16 @@ fn fairness(saved: &SavedAnalysis, stored: &AnalysisResult) -> Vec<TestResult> {
         let rows = rows.iter();
         rows.filter_map(move |row| Some((basis, row, row.parity?)))
     });
-    let results = verdicts.map(|(basis, row, parity)| {
+    let results = verdicts.filter_map(|(basis, row, parity)| {
         let slice = &row.slice;
+        // One month's failure is one finding, however many bases show it.
+        let failures: Vec<_> = stored.rates.failures_of(slice).collect();
+        let further = match failures.split_first() {
+            Some((first, further)) if *first == basis => further,
+            Some((_, further)) if further.contains(&basis) => return None,
+            _ => &[],
+        };
+
         let attribute = quote(&saved.attribute);
         let month = slice.month.as_deref().unwrap_or_default();
         let when = match (month, stored.since.as_str()) {
@@ -242,17 +250,21 @@ fn fairness(saved: &SavedAnalysis, stored: &AnalysisResult) -> Vec<TestResult> {
             Basis::Final => names.push("final"),
             Basis::First => names.push("first"),
         }
+        let mut details = vec![format!(
+            "the saved analysis `{}` counted {} decisions",
+            saved.name, row.counts.decisions
+        )];
+        for other in further {
+            details.push(format!("the groups also fail{}", other.qualifier()));
+        }
         let facts = Facts {
-            details: vec![format!(
-                "the saved analysis `{}` counted {} decisions",
-                saved.name, row.counts.decisions
-            )],
+            details,
             model: Some(slice.model.clone()),
             version: Some(slice.version.clone()),
             month: slice.month.clone(),
             ..Facts::new(Kind::Fairness, &names, summary)
         };
-        TestResult { facts, outcome }
+        Some(TestResult { facts, outcome })
     });
     results.collect()
 }

@@ -15,9 +15,12 @@ use super::census::{Census, Grouping};
 use super::groups::READS_MAX;
 use super::names::Interner;
 use super::parity::{ByGroup, GROUP_MIN, NoVerdict, Parity, Results};
-use super::rates::{Basis, Rates};
 use super::{RecordFilter, Selection, groups};
 use crate::sql::Tables;
+
+mod rates;
+
+pub(crate) use rates::{Basis, Rates, to_table};
 
 /// The true results that count as positive by default, besides the positive predictions. Each
 /// has its opposite.

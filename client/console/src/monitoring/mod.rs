@@ -20,7 +20,6 @@ mod groups;
 mod interval;
 mod names;
 mod parity;
-pub(crate) mod rates;
 pub(crate) mod saved;
 mod stored;
 #[cfg(test)]

@@ -24,8 +24,7 @@ use serde_json::json;
 use tokio::task::block_in_place;
 
 use super::Selection;
-use super::fairness::Analysis;
-use super::rates::Rates;
+use super::fairness::{Analysis, Rates};
 use crate::replica::Snapshot;
 use crate::sql::Engine;
 

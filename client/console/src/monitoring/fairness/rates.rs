@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use datafusion::arrow::array::RecordBatch;
 use serde::{Deserialize, Serialize};
 
-use super::census::DecisionClass;
-use super::fairness::FairnessRow;
-use super::parity::{NoVerdict, Parity};
-use super::{counts, numbers, texts};
+use super::{FairnessRow, Slice};
+use crate::monitoring::census::DecisionClass;
+use crate::monitoring::parity::{NoVerdict, Parity};
+use crate::monitoring::{counts, numbers, texts};
 
 /// Which result of a case is compared.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -55,6 +55,15 @@ impl Rates {
     pub(crate) fn by_basis(&self) -> impl Iterator<Item = (Basis, &[FairnessRow])> {
         let further = self.further.iter().map(|(basis, rows)| (*basis, &**rows));
         [(Basis::Latest, &*self.rows)].into_iter().chain(further)
+    }
+
+    /// Returns the bases by which a slice fails the rule.
+    pub(crate) fn failures_of<'r>(&'r self, slice: &'r Slice) -> impl Iterator<Item = Basis> + 'r {
+        let fails = move |row: &FairnessRow| {
+            row.slice == *slice && row.parity.is_some_and(|parity| parity.is_met == Ok(false))
+        };
+        self.by_basis()
+            .filter_map(move |(basis, rows)| rows.iter().any(fails).then_some(basis))
     }
 
     /// Returns every verdict.
