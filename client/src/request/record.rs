@@ -423,7 +423,10 @@ mod tests {
             (r#"{"explanation":"a b","context":"c d"}"#, "{}", None),
         ] {
             let record = decision(given);
-            assert_eq!(record.record.to_text(), permanent);
+            let mut fields = record.record.clone();
+            let is_noted = fields.remove("candor_erasable").is_some();
+            assert_eq!(fields.to_text(), permanent);
+            assert_eq!(is_noted, permanent == "{}" && warned.is_some(), "{given}");
 
             let warnings = record.warnings(&PrivacyPolicy::strict(&[]));
             let named: Vec<_> = warnings

@@ -16,15 +16,14 @@ pub use crate::names::encode_name;
 use crate::names::{self, ACCOUNTABLE};
 use crate::personal::{is_personal_name, is_personal_text, is_personal_value};
 use crate::schema::field;
+#[doc(inline)]
+pub use crate::view::ERASABLE_FIELDS_ROLE;
 use crate::{digests, turn};
 
 mod added;
 
 #[doc(hidden)]
 pub use added::{is_added_field, is_added_to_any_kind};
-
-/// The role of the content that holds a record's erasable fields, as one JSON object.
-pub const ERASABLE_FIELDS_ROLE: &str = "texts";
 
 /// The role of the content that holds the IDs of a call's persons, as a JSON array.
 pub const PERSON_IDS_ROLE: &str = "person_ids";

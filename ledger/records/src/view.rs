@@ -8,7 +8,6 @@ use candor_ledger::entry::{Body, Entry, RecordAdd};
 use candor_ledger::time::Micros;
 
 use crate::names;
-use crate::privacy::ERASABLE_FIELDS_ROLE;
 pub use crate::schema::value_at;
 use crate::schema::{Field, FieldType, RecordKind, Status, field};
 
@@ -48,6 +47,9 @@ impl Revision {
         names::display(name)
     }
 }
+
+/// The role of the content that holds a record's erasable fields, as one JSON object.
+pub const ERASABLE_FIELDS_ROLE: &str = "texts";
 
 /// The environments in which a model is only tried out, in lower case.
 #[doc(hidden)]

@@ -26,6 +26,7 @@ pub const EXAMPLE: &str = include_str!("example.toml");
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent keys")]
 pub struct Settings {
     /// The address and port to listen on. Any address but loopback needs `tls` and `auth`.
     #[serde(default = "listen")]

@@ -12,7 +12,7 @@ use super::judgement::Answer::{self, No, NotEvidenced, Yes};
 use super::judgement::Finding;
 use super::judgement::Question::WithinBounds;
 use super::outcome_map::{carries_out, has_map};
-use super::outcomes::mandates_by_entry;
+use super::uses::mandates_by_entry;
 use super::uses::{ModelUse, all_deciders};
 use crate::label::Label;
 use crate::review::{self, Review, ReviewAction};

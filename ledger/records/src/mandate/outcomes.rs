@@ -13,7 +13,7 @@ use super::judgement::Answer::{self, No, NotEvidenced};
 use super::judgement::Finding;
 use super::judgement::Question::WithinBounds;
 use super::outcome_map::{carries_out, has_map};
-use super::uses::{ModelUse, all_deciders};
+use super::uses::{ModelUse, all_deciders, mandates_by_entry};
 use crate::label::Label;
 use crate::review::{self, Review, ReviewAction};
 use crate::schema::{RecordKind, field};
@@ -135,20 +135,6 @@ pub(super) fn objections(
     findings.extend(progress.finish());
     findings.append(&mut unreviewed);
     findings
-}
-
-/// Returns the mandate of each decision, or of each answered call if the case has no decision.
-pub(super) fn mandates_by_entry<'a>(uses: &[ModelUse<'a>]) -> BTreeMap<Seq, Option<&'a Mandate>> {
-    let is_decision = |model_use: &ModelUse<'_>| model_use.record.is_a(RecordKind::Decision);
-    let has_decision = uses.iter().any(is_decision);
-    let mut mandates = BTreeMap::new();
-    for model_use in uses {
-        if model_use.is_answered && is_decision(model_use) == has_decision {
-            let terms = model_use.terms().map(|(_, terms)| terms);
-            mandates.insert(model_use.record.entry.seq, terms);
-        }
-    }
-    mandates
 }
 
 impl<'r, 'e> Rulings<'r, 'e> {

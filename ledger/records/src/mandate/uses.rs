@@ -217,6 +217,20 @@ pub(super) fn guardrails(record: Record<'_>) -> impl Iterator<Item = (&str, Cow<
     })
 }
 
+/// Returns the mandate of each decision, or of each answered call if the case has no decision.
+pub(super) fn mandates_by_entry<'a>(uses: &[ModelUse<'a>]) -> BTreeMap<Seq, Option<&'a Mandate>> {
+    let is_decision = |model_use: &ModelUse<'_>| model_use.record.is_a(RecordKind::Decision);
+    let has_decision = uses.iter().any(is_decision);
+    let mut mandates = BTreeMap::new();
+    for model_use in uses {
+        if model_use.is_answered && is_decision(model_use) == has_decision {
+            let terms = model_use.terms().map(|(_, terms)| terms);
+            mandates.insert(model_use.record.entry.seq, terms);
+        }
+    }
+    mandates
+}
+
 /// Returns the actors behind all uses of a case.
 pub(super) fn all_deciders<'a>(uses: &[ModelUse<'a>]) -> Vec<&'a str> {
     let mut actors: Vec<_> = uses

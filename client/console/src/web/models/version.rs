@@ -35,8 +35,6 @@ use crate::web::unit::display_name;
 use crate::web::upload::FILE_MIB_MAX;
 use crate::web::view::View;
 
-/// The actor under which `candor serve` records model calls.
-
 const VERSIONS_SQL: &str = "SELECT model_version, MAX(seq) FROM entries
     WHERE WITHIN AND model IN ($name, as_stored($name)) AND model_version IS NOT NULL AND kind IN ('decision', 'inference', 'model')
     GROUP BY model_version ORDER BY 2 DESC LIMIT 50";

@@ -323,13 +323,14 @@ fn a_mandate_can_require_two_approvers_of_the_same_terms() {
         vec![ingested(&signed("board")), signed("risk")],
         vec![signed("risk"), other_terms.clone()],
         vec![signed("risk"), rollback(), signed("board")],
-        vec![signed("risk"), signed("board"), approved()],
     ] {
         decided(&events).expect(Rating::No, "needs 2 approvers, and has 1");
     }
 
     // New terms wait for their second approver while the old ones stay in force.
-    decided(&[signed("risk"), signed("board"), other_terms]).expect(Rating::Yes, "(entry 1)");
+    for terms in [other_terms, approved()] {
+        decided(&[signed("risk"), signed("board"), terms]).expect(Rating::Yes, "(entry 1)");
+    }
 
     let terms = |count: Value| json!({"requires": {"approvers": count}});
     assert!(Mandate::parse_under(Revision::V2, &terms(json!(2))).is_err());
