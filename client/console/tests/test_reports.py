@@ -68,7 +68,7 @@ class Reports(BrowserTest):
         mandate = {"authorities": [{"name": "desk", "review": ["clerk@example.com"]}]}
         loan = {**model, "prediction": "declined", "timestamp": "2001-03-01T12:00:00Z"}
         loan["category"] = "loan"
-        usage = {"tokens": {"input": 7, "output": 3}, "input_hash": "ab" * 32}
+        usage = {"tokens": {"input": 7, "output": 3}, "input_hash": "sha3-256:" + "ab" * 32}
         elsewhen = {"timestamp": "2003-03-01T12:00:00Z"}
         event = {**model, "event": "deployment_approved", "timestamp": "2000-06-01T00:00:00Z"}
         add([{**event, "mandate": mandate}])

@@ -146,8 +146,12 @@ impl Connection {
         Ok(field::INPUT_HASH.read(&stored).map(str::to_owned))
     }
 
-    /// Runs the intake under this connection's privacy policy.
-    fn draft(&self, record: RawRecord) -> Draft {
+    /// Runs the intake under this connection's privacy policy. Digests that the package has computed
+    /// itself are not kept as a caller's are.
+    fn draft(&self, record: RawRecord, has_own_digests: bool) -> Draft {
+        if has_own_digests {
+            return Draft::new(record, &self.privacy.clone().with_digests(false));
+        }
         Draft::new(record, &self.privacy)
     }
 

@@ -2,6 +2,7 @@
 
 use candor_macros::compiled_once;
 use candor_records::case::Case;
+use candor_records::digests::REFERENCES;
 use candor_records::privacy::ERASABLE_FIELDS_ROLE;
 use candor_records::repeats::{is_override, is_same};
 use candor_records::view::Record;
@@ -99,7 +100,15 @@ impl Client {
 fn adds_contents(record: &NewRecord, earlier: Record<'_>) -> bool {
     let mut roles = record.contents.iter().map(|content| content.role.as_str());
     roles.any(|role| {
-        role == ERASABLE_FIELDS_ROLE
+        (role == ERASABLE_FIELDS_ROLE && !has_only_kept_digests(record))
             || (role == "input" && !earlier.body.content.contains_key(role))
     })
+}
+
+/// Returns whether the erasable fields only repeat digests, whose keyed forms can be compared.
+fn has_only_kept_digests(record: &NewRecord) -> bool {
+    let is_kept =
+        |name: &String| REFERENCES.contains(&name.as_str()) && record.record.get(name).is_some();
+    let fields = record.erasable_fields();
+    fields.is_some_and(|fields| fields.keys().all(is_kept))
 }

@@ -264,7 +264,7 @@ impl NewRecord {
 
     /// Parses the content with the erasable fields, unless the caller has used its role for
     /// something else.
-    pub(super) fn erasable_fields(&self) -> Option<ExactMembers> {
+    pub(crate) fn erasable_fields(&self) -> Option<ExactMembers> {
         Exact::parse_members(self.json_content(ERASABLE_FIELDS_ROLE)?)
     }
 

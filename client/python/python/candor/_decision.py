@@ -16,7 +16,7 @@ from datetime import datetime, timezone
 from typing import Any
 
 from candor._capture import Capture
-from candor._requests import Identifier
+from candor._requests import Identifier, OwnDigest
 from candor._warnings import warn
 from candor.errors import FieldError
 
@@ -89,7 +89,7 @@ class Content:
         self, role: str, is_stored: bool, fields: dict[str, Any], contents: dict[str, str]
     ) -> None:
         """Adds the digest to a record's fields, and the text to its contents."""
-        fields[f"{role}_hash"] = self.digest
+        fields[f"{role}_hash"] = OwnDigest(self.digest)
         if is_stored and (text := self.text) is not None:
             contents[role] = text
         elif is_stored:

@@ -25,7 +25,7 @@ from candor._destination import Destination
 from candor._models import RecordedModel
 from candor._objects import is_service
 from candor._observe import Observer
-from candor._requests import Identifier, Record, format_time, source_id, to_json, to_time
+from candor._requests import Identifier, OwnDigest, Record, format_time, source_id, to_json, to_time
 from candor._retries import Bounded, digest
 from candor._rules import to_rule
 from candor._tables import is_large_sparse_matrix, unpack
@@ -179,7 +179,9 @@ class AIAuditLogger(Destination):
             raise invalid("deduplicate", "requires `decision_id` and `timestamp`")
         data, former_data, input_hash = _encode_input(input_data, store_input)
         fields = self._fields(trace_id, prediction, confidence, score, human_review_required)
-        fields.update(input_hash=input_hash, explanation_ref=explanation_ref, person=person)
+        fields.update(
+            input_hash=OwnDigest(input_hash), explanation_ref=explanation_ref, person=person
+        )
         fields.update(self._context(category, policy, purpose))
         # The latency is left out, because a caller that retries often measures it again.
         call = (decision, occurred, store_input, dict(fields))
@@ -455,7 +457,7 @@ class AIAuditLogger(Destination):
             trace_id=own["trace_id"],
             model_id=self.model_id,
             model_version=self.model_version,
-            input_hash=own.get("input_hash", ""),
+            input_hash=str(own.get("input_hash", "")),
             prediction=prediction,
             confidence=confidence,
             risk_tier=self.risk_tier,

@@ -6,6 +6,7 @@ import contextlib
 import hashlib
 import json
 import os
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta, timezone
@@ -41,6 +42,10 @@ _UNSET = ("NotGiven", "Omit")
 
 HARDWARE_UNDISCLOSED = "undisclosed"
 """The hardware class of a hosted model whose provider does not disclose it."""
+
+
+class OwnDigest(str):
+    """A digest that the package has computed. The setting `keep_digests` does not apply to it."""
 
 
 @dataclass(frozen=True)
@@ -144,6 +149,14 @@ def to_bytes(value: str | bytes) -> bytes:
     )
 
 
+def has_own_digests(fields: Mapping[str, Any]) -> bool:
+    """Returns whether a record's digests are all the package's, and none is its caller's."""
+    hashes = (fields.get(name) for name in ("input_hash", "output_hash"))
+    if not any(isinstance(digest, OwnDigest) for digest in hashes):
+        return False
+    return not re.search("[0-9a-fA-F]{32}", str(fields.get("explanation_ref")))
+
+
 def to_record(
     connection: Connection,
     record: Record,
@@ -170,7 +183,7 @@ def to_record(
     check_subject(subject)
     check_names(kind, schema, fields)
 
-    draft = connection.draft(raw)
+    draft = connection.draft(raw, has_own_digests(fields))
     for message in draft.warnings(permanent):
         warn(message)
     return draft

@@ -98,7 +98,7 @@ def _add_recognised(
     """Adds the fields that the mapper has found. Returns the valid record, and the warnings."""
 
     def draft_with(fields: dict[str, Any]) -> Draft:
-        return connection.draft(to_raw_record(_with_fields(record, fields)))
+        return connection.draft(to_raw_record(_with_fields(record, fields)), False)
 
     added = {
         field: json.loads(value)

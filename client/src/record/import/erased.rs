@@ -9,6 +9,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
+use candor_records::digests::REFERENCES;
 use candor_records::schema::field;
 use futures::future::try_join_all;
 
@@ -194,8 +195,19 @@ impl ImportCheck {
             let had_any = remove_contents(record, &roles);
             *record = record.with_policy(&self.client.privacy);
             redacted.push(remove_contents(record, &roles) || had_any);
+            self.key_references(record);
         }
         Ok(redacted)
+    }
+
+    /// Keys a caller's digests now, or sending the record would keep them as a new content.
+    fn key_references(&self, record: &mut NewRecord) {
+        let stored = self.client.ledger_fields(record);
+        for name in REFERENCES {
+            if let Some(value) = stored.get(name) {
+                record.record.insert(name.to_owned(), value.clone());
+            }
+        }
     }
 
     fn has_similar_contents(&self, record: &NewRecord) -> bool {
