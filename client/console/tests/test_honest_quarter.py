@@ -182,7 +182,8 @@ class HonestQuarter(OneMachine):
         self.assertIn("requires the role `lift-hold`", lift())
         tick("Lift legal holds")
         self.assertNotIn("requires the role", lift())
-        self.assertEqual(next(client.find(decision="loan-1", kind="hold")).actor, "kim@example.com")
+        lifted = next(client.find(decision="loan-1", kind="hold"))
+        self.assertEqual(lifted.entry["actor"], "kim@example.com")
 
         client.set_hold("loan-2", approver="legal")
         client.lift_hold("loan-2", approver="legal")
