@@ -516,10 +516,9 @@ fn sample_records(folder: &Path) -> Vec<String> {
     let text: String = files
         .map(|path| fs::read_to_string(path).unwrap())
         .collect();
-    let lines = text
-        .lines()
-        .filter(|line| line.contains(r#""environment":"synthetic""#));
-    lines.map(str::to_owned).collect()
+    let environments = [r#""environment":"synthetic""#, r#""environment":"shadow""#];
+    let is_sample = |line: &&str| environments.iter().any(|field| line.contains(field));
+    text.lines().filter(is_sample).map(str::to_owned).collect()
 }
 
 #[test]
