@@ -155,6 +155,7 @@ impl<E: Env> Verifier<E> {
             let entries: Vec<Vec<u8>> = page.entries.iter().map(|entry| entry.to_vec()).collect();
             let Some(entries) = self.repairer.localize(walk, entries) else {
                 tracing::warn!(node, from = %walk.size(), "a peer's stubs cannot replace the damaged entries");
+                self.release_by_peer(node, walk.size().0..until.0).await;
                 continue;
             };
 

@@ -56,6 +56,51 @@ impl<E: Env> Verifier<E> {
         Ok(false)
     }
 
+    /// Releases the expiries in a damaged range, so that the next pass can take a peer's stubs.
+    pub(super) async fn release_by_peer(&self, node: u64, damaged: Range<u64>) {
+        let ledger = &self.cluster.ledger;
+        let read = |range: Range<Seq>| async move {
+            let seq = range.start;
+            let request =
+                self.cluster
+                    .peers
+                    .entries(Source::member(node), range, TreeSize(0), FETCH_TIMEOUT);
+            match request.await {
+                Ok(page) if !page.entries.is_empty() => {
+                    Ok(page.entries.iter().map(|line| line.to_vec()).collect())
+                }
+                _ => Err(StoreError::BadEntry {
+                    seq,
+                    problem: "the peer did not send it".to_owned(),
+                }),
+            }
+        };
+
+        let expired = ledger.reader.expired();
+        for (declaration, removal) in ledger.reader.unreleased_expiries() {
+            let is_affected = expired
+                .runs_in(damaged.clone())
+                .any(|(_, named)| named == declaration);
+            // A start replays the entries that the store lacks, which stubs would not allow.
+            let is_flushed = ledger.state.read().flushed_size().covers(removal);
+            if !is_affected || !is_flushed {
+                continue;
+            }
+
+            match ledger
+                .reader
+                .release_by_peer(declaration, removal, read)
+                .await
+            {
+                Ok(true) => tracing::warn!(%removal, node, "released an expiry by a peer's stubs"),
+                Ok(false) => {}
+                Err(error) => {
+                    tracing::warn!(%removal, node, problem = %error, "cannot use a peer's stubs");
+                }
+            }
+        }
+    }
+
     /// Fetches a peer's lines from the first run to the last, by their positions.
     async fn fetch_runs(&self, node: u64, runs: &[Range<u64>]) -> Option<BTreeMap<u64, Vec<u8>>> {
         let peers = &self.cluster.peers;

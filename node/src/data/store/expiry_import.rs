@@ -13,6 +13,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::rules::RULES_V5;
 
 use super::expiry::{ExpiryTraces, Record};
+use super::expiry_release::StubSummary;
 use super::ledger::Import;
 use super::lengths::to_u64;
 use super::{Ledger, LedgerReader, StoreError};
@@ -78,7 +79,8 @@ impl<D: Disk> LedgerReader<D> {
             if import.traces.stubs.contains_key(&declaration)
                 || import.adopted.as_ref().is_some_and(is_adopted)
             {
-                self.release_imported(removal, &declared).await?;
+                let summary = self.summarize(declaration, declared.positions()).await?;
+                self.release_as_declared(removal, &declared, summary)?;
             }
         }
         Ok(())
@@ -138,7 +140,7 @@ impl<D: Disk> LedgerReader<D> {
         Ok(last.map_or(0, |(_, rules)| *rules))
     }
 
-    async fn read_declared(&self, seq: Seq) -> Result<Declared, StoreError> {
+    pub(super) async fn read_declared(&self, seq: Seq) -> Result<Declared, StoreError> {
         let declared = Declared::of(&self.read_record(seq).await?);
         let mut declared = declared.ok_or_else(|| invalid(seq, "it is not a declaration"))?;
         while let Some(list) = declared.next_list() {
@@ -153,8 +155,13 @@ impl<D: Disk> LedgerReader<D> {
         Entry::parse(&line).map_err(|error| invalid(seq, &error.to_string()))
     }
 
-    async fn release_imported(&self, removal: Seq, declared: &Declared) -> Result<(), StoreError> {
-        let summary = self.summarize(declared.seq, declared.positions()).await?;
+    /// Releases an expiry by stubs that this node did not make, if they give the declared digest.
+    pub(super) fn release_as_declared(
+        &self,
+        removal: Seq,
+        declared: &Declared,
+        summary: StubSummary,
+    ) -> Result<(), StoreError> {
         let has_other_tenant = summary.tenants.iter().any(|name| *name != declared.tenant);
         if summary.digest != declared.declaration.digest || has_other_tenant {
             let problem = "the stubs that name it are not those of the entries that it declares";

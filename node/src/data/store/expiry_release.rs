@@ -1,6 +1,7 @@
 //! Takes an expiry from its removal to its release, and reports when it is finished (`expiry/`).
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -133,12 +134,7 @@ impl<D: Disk> LedgerReader<D> {
                 break;
             }
 
-            // With either marker, a start must find the removal, and an auditor its checkpoint.
-            let sealed = {
-                let _no_marker = files.repairing.lock();
-                marker::sealed_in_both(&files.disk)?
-            };
-            if !sealed.covers(removal) {
+            if !self.is_in_both_markers(removal)? {
                 return Ok(Some(removal));
             }
 
@@ -159,12 +155,32 @@ impl<D: Disk> LedgerReader<D> {
         Ok(None)
     }
 
+    /// With either marker, a start must find the removal, and an auditor its checkpoint.
+    pub(super) fn is_in_both_markers(&self, removal: Seq) -> Result<bool, StoreError> {
+        let _no_marker = self.files.repairing.lock();
+        Ok(marker::sealed_in_both(&self.files.disk)?.covers(removal))
+    }
+
     /// Reads the lines or stubs of an expiry, wherever they are.
     pub(super) async fn summarize(
         &self,
         declaration: Seq,
         positions: &Positions,
     ) -> Result<StubSummary, StoreError> {
+        let read = |page| self.fetch_entries(page, PAGE_BYTES);
+        self.summarize_from(declaration, positions, read).await
+    }
+
+    /// Like [`Self::summarize`]. `read` returns the first lines of a range, and at least one.
+    pub(super) async fn summarize_from<F>(
+        &self,
+        declaration: Seq,
+        positions: &Positions,
+        read: impl Fn(Range<Seq>) -> F,
+    ) -> Result<StubSummary, StoreError>
+    where
+        F: Future<Output = Result<Vec<Vec<u8>>, StoreError>>,
+    {
         let mut summary = StubSummary::default();
         for run in positions.runs() {
             // The digest includes the head before each entry.
@@ -172,7 +188,7 @@ impl<D: Disk> LedgerReader<D> {
             let mut head = ChainHash::EMPTY;
             while next < run.end {
                 let page = Seq(next)..Seq(run.end);
-                for line in self.fetch_entries(page, PAGE_BYTES).await? {
+                for line in read(page).await? {
                     let seq = Seq(next);
                     next += 1;
                     if seq.0 < run.start {

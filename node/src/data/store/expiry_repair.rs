@@ -80,6 +80,41 @@ impl<D: Disk> LedgerReader<D> {
         Ok(true)
     }
 
+    /// Releases an expiry ahead of its turn, by the stubs that `read` fetches from a peer. Returns
+    /// `false` if the markers do not allow that yet. The state's store must have the removal.
+    ///
+    /// Suppose that entry 64 has expired, and its line is damaged here after the peers have dropped
+    /// theirs. The usual release reads that line, and a repair takes no stub before the release, so
+    /// each would wait for the other.
+    pub(crate) async fn release_by_peer<F>(
+        &self,
+        declaration: Seq,
+        removal: Seq,
+        read: impl Fn(Range<Seq>) -> F,
+    ) -> Result<bool, StoreError>
+    where
+        F: Future<Output = Result<Vec<Vec<u8>>, StoreError>>,
+    {
+        if !self.is_in_both_markers(removal)? {
+            return Ok(false);
+        }
+
+        let declared = self.read_declared(declaration).await?;
+        let summary = self
+            .summarize_from(declaration, declared.positions(), read)
+            .await?;
+        if self
+            .files
+            .expiries
+            .view()
+            .unreleased
+            .contains_key(&declaration)
+        {
+            self.release_as_declared(removal, &declared, summary)?;
+        }
+        Ok(true)
+    }
+
     /// Returns the error for a local file whose stubs have changed, and reports it as damage.
     pub(crate) fn report_changed_stubs(&self, first: u64) -> StoreError {
         let file = self.files.entry_path(first);

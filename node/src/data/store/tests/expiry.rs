@@ -450,3 +450,36 @@ fn fetched_stubs_are_unaccounted_for_until_their_removal_is_fetched_too() {
     traces.push(14, &stubbed[14..]);
     assert_eq!(traces.unaccounted(&known), None);
 }
+
+#[tokio::test]
+async fn an_expired_line_that_is_damaged_before_its_release_is_repaired_by_the_declared_stubs() {
+    let disk = SimDisk::new();
+    let mut opened = removed(&disk);
+    let reader = opened.ledger.reader();
+    disk.flip_bit(&names::lines(8), 20, 0).unwrap();
+    let release = async |peer: &[Vec<u8>]| {
+        let read = |range: std::ops::Range<Seq>| {
+            std::future::ready(Ok(vec![peer[to_usize(range.start.0)].clone()]))
+        };
+        reader.release_by_peer(DECLARATION, REMOVAL, read).await
+    };
+
+    assert!(!release(&stubbed()).await.unwrap());
+    opened.markers.rewrite().unwrap();
+    let mut wrong = stubbed();
+    let mut stub = Stub::parse(&wrong[8]).unwrap();
+    stub.chain.0[0] ^= 1;
+    wrong[8] = stub.encode();
+    assert!(release(&wrong).await.is_err());
+    assert!(!repair_open_file(&opened, &stubbed()));
+
+    assert!(release(&stubbed()).await.unwrap());
+    assert!(repair_open_file(&opened, &stubbed()));
+
+    // The two markers have the file's tail until later ones replace them.
+    mark(&mut opened);
+    mark(&mut opened);
+    release_and_rewrite(&reader).await;
+    assert_eq!(read(&reader), stubbed());
+    assert_eq!(files_with_a_name(&disk), Vec::<String>::new());
+}
