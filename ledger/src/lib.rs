@@ -26,6 +26,8 @@ pub mod expiry;
 mod fast;
 pub mod index;
 #[doc(hidden)]
+pub mod issued;
+#[doc(hidden)]
 pub mod owned;
 #[doc(hidden)]
 pub mod recovery;

@@ -661,6 +661,7 @@ impl<E: Env> RunningNode<E> {
             token_files: TokenFiles::default(),
             seal_watch: SealWatch::default(),
             gateways: Gateways::default(),
+            rounds: watch::Sender::default(),
             readiness: self.readiness.clone(),
             started: env.monotonic(),
             archive_after_s: self.config.archive.after_s,

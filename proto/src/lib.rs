@@ -114,6 +114,7 @@ mod tests {
                 "candor.record.v1.ReadService",
                 "candor.record.v1.TenantService",
                 "candor.record.v1.GatewayService",
+                "candor.record.v1.IssueService",
             ]
         );
     }

@@ -162,6 +162,13 @@ const LATER_CALLS: &[(&str, &[Right])] = &[
         "/candor.record.v1.GatewayService/poll_flush",
         &[Append, Write],
     ),
+    (
+        "/candor.record.v1.IssueService/record_report",
+        &[Audit, AuditAll, Entries],
+    ),
+    ("/candor.record.v1.IssueService/request_round", SEARCH),
+    ("/candor.record.v1.IssueService/poll_round", &[Anchor]),
+    ("/candor.record.v1.IssueService/find_head", SEARCH),
     ("/candor.record.v1.ReadService/batch_read", &[Read, Audit]),
     ("/candor.record.v1.ReadService/search", SEARCH),
 ];

@@ -14,6 +14,7 @@ use candor_proto::coalesce::CoalescingStream;
 use candor_proto::raft_v1::peer_service_server::PeerServiceServer;
 use candor_proto::record_v1::erasure_service_server::ErasureServiceServer;
 use candor_proto::record_v1::gateway_service_server::GatewayServiceServer;
+use candor_proto::record_v1::issue_service_server::IssueServiceServer;
 use candor_proto::record_v1::read_service_server::ReadServiceServer;
 use candor_proto::record_v1::record_service_server::RecordServiceServer;
 use candor_proto::record_v1::search_service_server::SearchServiceServer;
@@ -90,6 +91,7 @@ fn client_services<E: Env>(api: &Arc<Api<E>>) -> Router {
         .add_service(BackupServiceServer::new(Service(Arc::clone(api))))
         .add_service(ErasureServiceServer::new(Service(Arc::clone(api))))
         .add_service(GatewayServiceServer::new(Service(Arc::clone(api))))
+        .add_service(IssueServiceServer::new(Service(Arc::clone(api))))
         .add_service(ReadServiceServer::new(Service(Arc::clone(api))))
         .add_service(TenantServiceServer::new(Service(Arc::clone(api))))
         .add_service(ClusterServiceServer::new(Service(Arc::clone(api))))
@@ -250,6 +252,7 @@ async fn report_health<E: Env>(api: Arc<Api<E>>, reporter: tonic_health::server:
                 "candor.cluster.v1.KeyService",
                 "candor.record.v1.ErasureService",
                 "candor.record.v1.GatewayService",
+                "candor.record.v1.IssueService",
                 "candor.record.v1.ReadService",
                 "candor.record.v1.RecordService",
                 "candor.record.v1.SearchService",

@@ -3,11 +3,17 @@
 //! A directory can be a copy, or an old state of the disk. So its node starts at rest: it serves
 //! reads, and appends nothing until a client wants to write and the server has agreed.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use tokio::sync::watch;
 
 /// The state that a node and the server around it share. Clones are the same gate.
 #[derive(Clone, Debug, Default)]
-pub struct WriteGate(watch::Sender<State>);
+pub struct WriteGate {
+    state: watch::Sender<State>,
+    is_copy: Arc<AtomicBool>,
+}
 
 /// The states, in the order in which a gate passes them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,6 +33,17 @@ pub(crate) enum State {
 }
 
 impl WriteGate {
+    /// Notes that the directory is a copy, whose first entry would start a second history.
+    #[doc(hidden)]
+    pub fn mark_copy(&self) {
+        self.is_copy.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether this is a copy that has only been read. An export must keep it so.
+    pub(crate) fn is_unwritten_copy(&self) -> bool {
+        self.is_copy.load(Ordering::Relaxed) && !self.is_open()
+    }
+
     /// Makes the node ask for the gate to open, as its first write does.
     pub fn wake(&self) {
         self.change(&State::Resting, State::Woken);
@@ -51,17 +68,17 @@ impl WriteGate {
 
     /// Returns whether the node may write.
     pub fn is_open(&self) -> bool {
-        matches!(*self.0.borrow(), State::Open | State::Closing)
+        matches!(*self.state.borrow(), State::Open | State::Closing)
     }
 
     /// Makes every write fail with this message.
     pub fn refuse(&self, message: String) {
-        self.0.send_replace(State::Refused(message));
+        self.state.send_replace(State::Refused(message));
     }
 
     /// Returns the message with which writes fail, if they do.
     pub fn refusal(&self) -> Option<String> {
-        match &*self.0.borrow() {
+        match &*self.state.borrow() {
             State::Refused(message) => Some(message.clone()),
             _ => None,
         }
@@ -74,12 +91,12 @@ impl WriteGate {
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<State> {
-        self.0.subscribe()
+        self.state.subscribe()
     }
 
     /// Does nothing in any state but `from`.
     pub(crate) fn change(&self, from: &State, to: State) {
-        self.0.send_if_modified(|state| {
+        self.state.send_if_modified(|state| {
             let applies = state == from;
             if applies {
                 *state = to;

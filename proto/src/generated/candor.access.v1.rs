@@ -256,10 +256,10 @@ pub mod access_service_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Tells callers who they are, and lets the right `admin` manage tenants and tokens.
     #[derive(Debug, Clone)]
     pub struct AccessServiceClient<T> {
@@ -299,13 +299,14 @@ pub mod access_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             AccessServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -344,192 +345,264 @@ pub mod access_service_client {
         pub async fn get_caller(
             &mut self,
             request: impl tonic::IntoRequest<super::GetCallerRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetCallerResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::GetCallerResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/candor.access.v1.AccessService/GetCaller");
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.access.v1.AccessService/GetCaller",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "candor.access.v1.AccessService",
-                "GetCaller",
-            ));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("candor.access.v1.AccessService", "GetCaller"));
             self.inner.unary(req, path, codec).await
         }
         /// Grants access to the token with a given hash.
         pub async fn create_token(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateTokenRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateTokenResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::CreateTokenResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/candor.access.v1.AccessService/CreateToken");
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.access.v1.AccessService/CreateToken",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "candor.access.v1.AccessService",
-                "CreateToken",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("candor.access.v1.AccessService", "CreateToken"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Lists the tokens in the ledger and in the leader's token file.
         pub async fn list_tokens(
             &mut self,
             request: impl tonic::IntoRequest<super::ListTokensRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListTokensResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListTokensResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/candor.access.v1.AccessService/ListTokens");
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.access.v1.AccessService/ListTokens",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "candor.access.v1.AccessService",
-                "ListTokens",
-            ));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("candor.access.v1.AccessService", "ListTokens"));
             self.inner.unary(req, path, codec).await
         }
         /// Shortens a token's life. A later time than its present expiry changes nothing.
         pub async fn expire_token(
             &mut self,
             request: impl tonic::IntoRequest<super::ExpireTokenRequest>,
-        ) -> std::result::Result<tonic::Response<super::ExpireTokenResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ExpireTokenResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/candor.access.v1.AccessService/ExpireToken");
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.access.v1.AccessService/ExpireToken",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "candor.access.v1.AccessService",
-                "ExpireToken",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("candor.access.v1.AccessService", "ExpireToken"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Replaces the rights of a token that `CreateToken` made.
         pub async fn set_token_rights(
             &mut self,
             request: impl tonic::IntoRequest<super::SetTokenRightsRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetTokenRightsResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::SetTokenRightsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/candor.access.v1.AccessService/SetTokenRights",
             );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "candor.access.v1.AccessService",
-                "SetTokenRights",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("candor.access.v1.AccessService", "SetTokenRights"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Revokes tokens for good.
         pub async fn revoke_tokens(
             &mut self,
             request: impl tonic::IntoRequest<super::RevokeTokensRequest>,
-        ) -> std::result::Result<tonic::Response<super::RevokeTokensResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::RevokeTokensResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/candor.access.v1.AccessService/RevokeTokens",
             );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "candor.access.v1.AccessService",
-                "RevokeTokens",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("candor.access.v1.AccessService", "RevokeTokens"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Creates a tenant, unless it exists.
         pub async fn create_tenant(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateTenantRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateTenantResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::CreateTenantResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/candor.access.v1.AccessService/CreateTenant",
             );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "candor.access.v1.AccessService",
-                "CreateTenant",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("candor.access.v1.AccessService", "CreateTenant"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Lists the tenants with their usage.
         pub async fn list_tenants(
             &mut self,
             request: impl tonic::IntoRequest<super::ListTenantsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListTenantsResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListTenantsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/candor.access.v1.AccessService/ListTenants");
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.access.v1.AccessService/ListTenants",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "candor.access.v1.AccessService",
-                "ListTenants",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("candor.access.v1.AccessService", "ListTenants"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Sets or lifts a tenant's quota.
         pub async fn set_quota(
             &mut self,
             request: impl tonic::IntoRequest<super::SetQuotaRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetQuotaResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::SetQuotaResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/candor.access.v1.AccessService/SetQuota");
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.access.v1.AccessService/SetQuota",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "candor.access.v1.AccessService",
-                "SetQuota",
-            ));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("candor.access.v1.AccessService", "SetQuota"));
             self.inner.unary(req, path, codec).await
         }
         /// Revokes a tenant's tokens, and refuses its new data for good. It erases nothing.
         pub async fn remove_tenant(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveTenantRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveTenantResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveTenantResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/candor.access.v1.AccessService/RemoveTenant",
             );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "candor.access.v1.AccessService",
-                "RemoveTenant",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("candor.access.v1.AccessService", "RemoveTenant"),
+                );
             self.inner.unary(req, path, codec).await
         }
     }
@@ -541,7 +614,7 @@ pub mod access_service_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AccessServiceServer.
@@ -551,52 +624,82 @@ pub mod access_service_server {
         async fn get_caller(
             &self,
             request: tonic::Request<super::GetCallerRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetCallerResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::GetCallerResponse>,
+            tonic::Status,
+        >;
         /// Grants access to the token with a given hash.
         async fn create_token(
             &self,
             request: tonic::Request<super::CreateTokenRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateTokenResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::CreateTokenResponse>,
+            tonic::Status,
+        >;
         /// Lists the tokens in the ledger and in the leader's token file.
         async fn list_tokens(
             &self,
             request: tonic::Request<super::ListTokensRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListTokensResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListTokensResponse>,
+            tonic::Status,
+        >;
         /// Shortens a token's life. A later time than its present expiry changes nothing.
         async fn expire_token(
             &self,
             request: tonic::Request<super::ExpireTokenRequest>,
-        ) -> std::result::Result<tonic::Response<super::ExpireTokenResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ExpireTokenResponse>,
+            tonic::Status,
+        >;
         /// Replaces the rights of a token that `CreateToken` made.
         async fn set_token_rights(
             &self,
             request: tonic::Request<super::SetTokenRightsRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetTokenRightsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::SetTokenRightsResponse>,
+            tonic::Status,
+        >;
         /// Revokes tokens for good.
         async fn revoke_tokens(
             &self,
             request: tonic::Request<super::RevokeTokensRequest>,
-        ) -> std::result::Result<tonic::Response<super::RevokeTokensResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RevokeTokensResponse>,
+            tonic::Status,
+        >;
         /// Creates a tenant, unless it exists.
         async fn create_tenant(
             &self,
             request: tonic::Request<super::CreateTenantRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateTenantResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::CreateTenantResponse>,
+            tonic::Status,
+        >;
         /// Lists the tenants with their usage.
         async fn list_tenants(
             &self,
             request: tonic::Request<super::ListTenantsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListTenantsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListTenantsResponse>,
+            tonic::Status,
+        >;
         /// Sets or lifts a tenant's quota.
         async fn set_quota(
             &self,
             request: tonic::Request<super::SetQuotaRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetQuotaResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::SetQuotaResponse>,
+            tonic::Status,
+        >;
         /// Revokes a tenant's tokens, and refuses its new data for good. It erases nothing.
         async fn remove_tenant(
             &self,
             request: tonic::Request<super::RemoveTenantRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveTenantResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveTenantResponse>,
+            tonic::Status,
+        >;
     }
     /// Tells callers who they are, and lets the right `admin` manage tenants and tokens.
     #[derive(Debug)]
@@ -620,7 +723,10 @@ pub mod access_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -675,9 +781,15 @@ pub mod access_service_server {
                 "/candor.access.v1.AccessService/GetCaller" => {
                     #[allow(non_camel_case_types)]
                     struct GetCallerSvc<T: AccessService>(pub Arc<T>);
-                    impl<T: AccessService> tonic::server::UnaryService<super::GetCallerRequest> for GetCallerSvc<T> {
+                    impl<
+                        T: AccessService,
+                    > tonic::server::UnaryService<super::GetCallerRequest>
+                    for GetCallerSvc<T> {
                         type Response = super::GetCallerResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::GetCallerRequest>,
@@ -714,11 +826,15 @@ pub mod access_service_server {
                 "/candor.access.v1.AccessService/CreateToken" => {
                     #[allow(non_camel_case_types)]
                     struct CreateTokenSvc<T: AccessService>(pub Arc<T>);
-                    impl<T: AccessService> tonic::server::UnaryService<super::CreateTokenRequest>
-                        for CreateTokenSvc<T>
-                    {
+                    impl<
+                        T: AccessService,
+                    > tonic::server::UnaryService<super::CreateTokenRequest>
+                    for CreateTokenSvc<T> {
                         type Response = super::CreateTokenResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CreateTokenRequest>,
@@ -755,9 +871,15 @@ pub mod access_service_server {
                 "/candor.access.v1.AccessService/ListTokens" => {
                     #[allow(non_camel_case_types)]
                     struct ListTokensSvc<T: AccessService>(pub Arc<T>);
-                    impl<T: AccessService> tonic::server::UnaryService<super::ListTokensRequest> for ListTokensSvc<T> {
+                    impl<
+                        T: AccessService,
+                    > tonic::server::UnaryService<super::ListTokensRequest>
+                    for ListTokensSvc<T> {
                         type Response = super::ListTokensResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListTokensRequest>,
@@ -794,11 +916,15 @@ pub mod access_service_server {
                 "/candor.access.v1.AccessService/ExpireToken" => {
                     #[allow(non_camel_case_types)]
                     struct ExpireTokenSvc<T: AccessService>(pub Arc<T>);
-                    impl<T: AccessService> tonic::server::UnaryService<super::ExpireTokenRequest>
-                        for ExpireTokenSvc<T>
-                    {
+                    impl<
+                        T: AccessService,
+                    > tonic::server::UnaryService<super::ExpireTokenRequest>
+                    for ExpireTokenSvc<T> {
                         type Response = super::ExpireTokenResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ExpireTokenRequest>,
@@ -835,18 +961,23 @@ pub mod access_service_server {
                 "/candor.access.v1.AccessService/SetTokenRights" => {
                     #[allow(non_camel_case_types)]
                     struct SetTokenRightsSvc<T: AccessService>(pub Arc<T>);
-                    impl<T: AccessService> tonic::server::UnaryService<super::SetTokenRightsRequest>
-                        for SetTokenRightsSvc<T>
-                    {
+                    impl<
+                        T: AccessService,
+                    > tonic::server::UnaryService<super::SetTokenRightsRequest>
+                    for SetTokenRightsSvc<T> {
                         type Response = super::SetTokenRightsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SetTokenRightsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as AccessService>::set_token_rights(&inner, request).await
+                                <T as AccessService>::set_token_rights(&inner, request)
+                                    .await
                             };
                             Box::pin(fut)
                         }
@@ -876,11 +1007,15 @@ pub mod access_service_server {
                 "/candor.access.v1.AccessService/RevokeTokens" => {
                     #[allow(non_camel_case_types)]
                     struct RevokeTokensSvc<T: AccessService>(pub Arc<T>);
-                    impl<T: AccessService> tonic::server::UnaryService<super::RevokeTokensRequest>
-                        for RevokeTokensSvc<T>
-                    {
+                    impl<
+                        T: AccessService,
+                    > tonic::server::UnaryService<super::RevokeTokensRequest>
+                    for RevokeTokensSvc<T> {
                         type Response = super::RevokeTokensResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RevokeTokensRequest>,
@@ -917,11 +1052,15 @@ pub mod access_service_server {
                 "/candor.access.v1.AccessService/CreateTenant" => {
                     #[allow(non_camel_case_types)]
                     struct CreateTenantSvc<T: AccessService>(pub Arc<T>);
-                    impl<T: AccessService> tonic::server::UnaryService<super::CreateTenantRequest>
-                        for CreateTenantSvc<T>
-                    {
+                    impl<
+                        T: AccessService,
+                    > tonic::server::UnaryService<super::CreateTenantRequest>
+                    for CreateTenantSvc<T> {
                         type Response = super::CreateTenantResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CreateTenantRequest>,
@@ -958,11 +1097,15 @@ pub mod access_service_server {
                 "/candor.access.v1.AccessService/ListTenants" => {
                     #[allow(non_camel_case_types)]
                     struct ListTenantsSvc<T: AccessService>(pub Arc<T>);
-                    impl<T: AccessService> tonic::server::UnaryService<super::ListTenantsRequest>
-                        for ListTenantsSvc<T>
-                    {
+                    impl<
+                        T: AccessService,
+                    > tonic::server::UnaryService<super::ListTenantsRequest>
+                    for ListTenantsSvc<T> {
                         type Response = super::ListTenantsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListTenantsRequest>,
@@ -999,9 +1142,15 @@ pub mod access_service_server {
                 "/candor.access.v1.AccessService/SetQuota" => {
                     #[allow(non_camel_case_types)]
                     struct SetQuotaSvc<T: AccessService>(pub Arc<T>);
-                    impl<T: AccessService> tonic::server::UnaryService<super::SetQuotaRequest> for SetQuotaSvc<T> {
+                    impl<
+                        T: AccessService,
+                    > tonic::server::UnaryService<super::SetQuotaRequest>
+                    for SetQuotaSvc<T> {
                         type Response = super::SetQuotaResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SetQuotaRequest>,
@@ -1038,11 +1187,15 @@ pub mod access_service_server {
                 "/candor.access.v1.AccessService/RemoveTenant" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveTenantSvc<T: AccessService>(pub Arc<T>);
-                    impl<T: AccessService> tonic::server::UnaryService<super::RemoveTenantRequest>
-                        for RemoveTenantSvc<T>
-                    {
+                    impl<
+                        T: AccessService,
+                    > tonic::server::UnaryService<super::RemoveTenantRequest>
+                    for RemoveTenantSvc<T> {
                         type Response = super::RemoveTenantResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RemoveTenantRequest>,
@@ -1076,19 +1229,25 @@ pub mod access_service_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }

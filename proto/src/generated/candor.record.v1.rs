@@ -426,6 +426,112 @@ pub struct BatchReadResponse {
     #[prost(message, optional, tag = "5")]
     pub checkpoint: ::core::option::Option<super::super::audit::v1::CheckpointProof>,
 }
+/// Records a report.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordReportRequest {
+    /// A UUIDv7. A repeated request adds no entry.
+    #[prost(string, tag = "1")]
+    pub request_id: ::prost::alloc::string::String,
+    /// The 32 bytes of the digest.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub digest: ::prost::bytes::Bytes,
+}
+/// Says where a report was recorded.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordReportResponse {
+    /// The position of the entry, which is committed.
+    #[prost(uint64, tag = "1")]
+    pub seq: u64,
+}
+/// Asks for a round of the anchor.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestRoundRequest {
+    /// The number of entries that the round must cover.
+    #[prost(uint64, tag = "1")]
+    pub size: u64,
+    /// Whether to wait for an anchor even if none has polled this node yet.
+    #[prost(bool, tag = "2")]
+    pub is_expected: bool,
+}
+/// The state of the requested round.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestRoundResponse {
+    /// The anchor's word. Only the stored heads and time stamps prove anything.
+    #[prost(enumeration = "RoundState", tag = "1")]
+    pub state: i32,
+}
+/// Reports the anchor's last round.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PollRoundRequest {
+    /// The size that it was for, or 0 if there was none since the last poll.
+    #[prost(uint64, tag = "1")]
+    pub finished: u64,
+    /// Whether any party failed.
+    #[prost(bool, tag = "2")]
+    pub has_failed: bool,
+}
+/// The next round.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PollRoundResponse {
+    /// The number of entries to cover, or 0 if nobody has asked.
+    #[prost(uint64, tag = "1")]
+    pub size: u64,
+}
+/// Looks for a stored head.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindHeadRequest {
+    /// The position after which to look.
+    #[prost(uint64, tag = "1")]
+    pub after: u64,
+}
+/// A stored head.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindHeadResponse {
+    /// The position of its record; absent if there is none.
+    #[prost(uint64, optional, tag = "1")]
+    pub seq: ::core::option::Option<u64>,
+}
+/// How far a round has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RoundState {
+    /// Never sent.
+    Unspecified = 0,
+    /// The anchor has not finished it.
+    Pending = 1,
+    /// Every party answered.
+    Done = 2,
+    /// A party refused, or did not answer in time.
+    Failed = 3,
+    /// No anchor took the request.
+    NoAnchor = 4,
+}
+impl RoundState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ROUND_STATE_UNSPECIFIED",
+            Self::Pending => "ROUND_STATE_PENDING",
+            Self::Done => "ROUND_STATE_DONE",
+            Self::Failed => "ROUND_STATE_FAILED",
+            Self::NoAnchor => "ROUND_STATE_NO_ANCHOR",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ROUND_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "ROUND_STATE_PENDING" => Some(Self::Pending),
+            "ROUND_STATE_DONE" => Some(Self::Done),
+            "ROUND_STATE_FAILED" => Some(Self::Failed),
+            "ROUND_STATE_NO_ANCHOR" => Some(Self::NoAnchor),
+            _ => None,
+        }
+    }
+}
 /// Generated client implementations.
 pub mod record_service_client {
     #![allow(
@@ -2649,6 +2755,551 @@ pub mod gateway_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "candor.record.v1.GatewayService";
     impl<T> tonic::server::NamedService for GatewayServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod issue_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// What a file for an outsider needs beside its entries: a receipt, and proofs from outside the
+    /// operator.
+    #[derive(Debug, Clone)]
+    pub struct IssueServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl IssueServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> IssueServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> IssueServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            IssueServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Records the salted digest of a report under the caller's name. Whoever can read entries may.
+        pub async fn record_report(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RecordReportRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecordReportResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.record.v1.IssueService/RecordReport",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("candor.record.v1.IssueService", "RecordReport"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Asks the anchor to call its witnesses and time-stamp authorities now. It returns at once, so
+        /// repeat it while the round is pending. Only the leader serves it.
+        pub async fn request_round(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RequestRoundRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RequestRoundResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.record.v1.IssueService/RequestRound",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("candor.record.v1.IssueService", "RequestRound"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// For the anchor: reports a round, and waits briefly for the next request. Only the leader serves it.
+        pub async fn poll_round(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PollRoundRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PollRoundResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.record.v1.IssueService/PollRound",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("candor.record.v1.IssueService", "PollRound"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Finds the first record of a witnessed head after an entry.
+        pub async fn find_head(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FindHeadRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FindHeadResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.record.v1.IssueService/FindHead",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("candor.record.v1.IssueService", "FindHead"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod issue_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with IssueServiceServer.
+    #[async_trait]
+    pub trait IssueService: std::marker::Send + std::marker::Sync + 'static {
+        /// Records the salted digest of a report under the caller's name. Whoever can read entries may.
+        async fn record_report(
+            &self,
+            request: tonic::Request<super::RecordReportRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecordReportResponse>,
+            tonic::Status,
+        >;
+        /// Asks the anchor to call its witnesses and time-stamp authorities now. It returns at once, so
+        /// repeat it while the round is pending. Only the leader serves it.
+        async fn request_round(
+            &self,
+            request: tonic::Request<super::RequestRoundRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RequestRoundResponse>,
+            tonic::Status,
+        >;
+        /// For the anchor: reports a round, and waits briefly for the next request. Only the leader serves it.
+        async fn poll_round(
+            &self,
+            request: tonic::Request<super::PollRoundRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PollRoundResponse>,
+            tonic::Status,
+        >;
+        /// Finds the first record of a witnessed head after an entry.
+        async fn find_head(
+            &self,
+            request: tonic::Request<super::FindHeadRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FindHeadResponse>,
+            tonic::Status,
+        >;
+    }
+    /// What a file for an outsider needs beside its entries: a receipt, and proofs from outside the
+    /// operator.
+    #[derive(Debug)]
+    pub struct IssueServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> IssueServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for IssueServiceServer<T>
+    where
+        T: IssueService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/candor.record.v1.IssueService/RecordReport" => {
+                    #[allow(non_camel_case_types)]
+                    struct RecordReportSvc<T: IssueService>(pub Arc<T>);
+                    impl<
+                        T: IssueService,
+                    > tonic::server::UnaryService<super::RecordReportRequest>
+                    for RecordReportSvc<T> {
+                        type Response = super::RecordReportResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RecordReportRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as IssueService>::record_report(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RecordReportSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/candor.record.v1.IssueService/RequestRound" => {
+                    #[allow(non_camel_case_types)]
+                    struct RequestRoundSvc<T: IssueService>(pub Arc<T>);
+                    impl<
+                        T: IssueService,
+                    > tonic::server::UnaryService<super::RequestRoundRequest>
+                    for RequestRoundSvc<T> {
+                        type Response = super::RequestRoundResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RequestRoundRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as IssueService>::request_round(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RequestRoundSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/candor.record.v1.IssueService/PollRound" => {
+                    #[allow(non_camel_case_types)]
+                    struct PollRoundSvc<T: IssueService>(pub Arc<T>);
+                    impl<
+                        T: IssueService,
+                    > tonic::server::UnaryService<super::PollRoundRequest>
+                    for PollRoundSvc<T> {
+                        type Response = super::PollRoundResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PollRoundRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as IssueService>::poll_round(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PollRoundSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/candor.record.v1.IssueService/FindHead" => {
+                    #[allow(non_camel_case_types)]
+                    struct FindHeadSvc<T: IssueService>(pub Arc<T>);
+                    impl<
+                        T: IssueService,
+                    > tonic::server::UnaryService<super::FindHeadRequest>
+                    for FindHeadSvc<T> {
+                        type Response = super::FindHeadResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FindHeadRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as IssueService>::find_head(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FindHeadSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for IssueServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "candor.record.v1.IssueService";
+    impl<T> tonic::server::NamedService for IssueServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

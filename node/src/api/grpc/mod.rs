@@ -28,6 +28,7 @@ mod freshness;
 mod gateways;
 mod health;
 mod index_scan;
+mod issue;
 mod keys;
 mod lag;
 mod lost;
@@ -42,6 +43,7 @@ mod reserved;
 mod response_room;
 mod results;
 mod roles;
+mod rounds;
 mod search;
 mod sign_in;
 mod submission;
@@ -71,6 +73,7 @@ use self::call::Call;
 pub(crate) use self::gateways::Gateways;
 pub(crate) use self::health::{SealWatch, TokenFiles};
 use self::proofs::ProofBase;
+pub(crate) use self::rounds::Rounds;
 use self::submission::AppliedOperation;
 use crate::api::access::rights_for;
 use crate::api::directory::LocalDirectory;
@@ -126,6 +129,8 @@ pub struct Api<E: Env> {
     pub(crate) seal_watch: SealWatch,
     /// The gateways that poll this node.
     pub(crate) gateways: Gateways,
+    /// The rounds that exports ask the anchor for.
+    pub(crate) rounds: tokio::sync::watch::Sender<Rounds>,
     /// The health of the clock and the disk, and whether the node is draining.
     pub readiness: Readiness,
     /// When the process started.

@@ -10,6 +10,7 @@ use candor_ledger::batch_read;
 use candor_ledger::entry::{Body, Entry, Subject, tenant};
 use candor_ledger::expiry;
 use candor_ledger::index::Event;
+use candor_ledger::issued;
 use candor_ledger::rules::{self, Index, privileged, roles, settings};
 
 use super::Api;
@@ -21,10 +22,11 @@ use crate::error::{ApiError, ErrorCode};
 
 /// The methods that enforce a period, or return nothing of a tenant's entries. Any other is denied,
 /// so that a new method is closed by default.
-const METHODS: [&str; 16] = [
+const METHODS: [&str; 19] = [
     "batch_find",
     "batch_read",
     "find",
+    "find_head",
     "get_caller",
     "get_checkpoint",
     "get_consistency",
@@ -37,6 +39,8 @@ const METHODS: [&str; 16] = [
     "list_lifecycle",
     "list_range",
     "read_content",
+    "record_report",
+    "request_round",
     "search",
 ];
 
@@ -82,10 +86,12 @@ pub(super) fn require_enforced(principal: &Principal, call: &str) -> Result<(), 
 }
 
 /// Returns whether the period lets a principal read an entry of its tenant. That includes the
-/// entries of its own reads, whose receipts it needs.
+/// entries of its own reads and reports, whose receipts it needs.
 pub(super) fn allows(principal: &Principal, entry: &Entry) -> bool {
     let is_own_read = entry.actor == principal.actor
-        && (matches!(entry.body, Body::RecordRead(_)) || !batch_read::positions(entry).is_empty());
+        && (matches!(entry.body, Body::RecordRead(_))
+            || !batch_read::positions(entry).is_empty()
+            || issued::digest_in(entry).is_some());
     principal.period.as_ref().is_none_or(|period| {
         period.contains(&entry.time)
             || is_own_read

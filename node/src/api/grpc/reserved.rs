@@ -5,6 +5,7 @@ use bytes::Bytes;
 use candor_ledger::batch_read;
 use candor_ledger::entry::{Body, Entry, reserved};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::issued;
 use candor_ledger::rules::Operation;
 use candor_proto::record_v1::{ReadContentRequest, ReadContentResponse};
 
@@ -59,6 +60,7 @@ impl<E: Env> Api<E> {
             _ if batch_read::is_operation(operation) => {
                 "only the nodes record who has read contents".to_owned()
             }
+            _ if issued::is_operation(operation) => "only the nodes record reports".to_owned(),
             (true, false) => format!("records of kind `{kind}` require the right `anchor`"),
             (false, true) => "the right `anchor` only adds records of reserved kinds".to_owned(),
             _ => return Ok(()),

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use candor_ledger::batch_read;
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::{RequestId, Seq};
+use candor_ledger::issued;
 use candor_ledger::rules::{Item, LogState, Operation, Outcome, Request};
 use candor_ledger::time::Micros;
 use candor_proto::error_metadata;
@@ -165,8 +166,10 @@ impl<E: Env> Api<E> {
             return Err(ApiError::field("operation", message));
         }
 
-        // A tenant that may add no data may still read.
-        if !batch_read::is_operation(&request.operation) {
+        // A tenant that may add no data may still read, and answer with a report.
+        if !batch_read::is_operation(&request.operation)
+            && !issued::is_operation(&request.operation)
+        {
             self.validate(&request, log.rules, at)?;
             self.require_quota(&request)?;
         }

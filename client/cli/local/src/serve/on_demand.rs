@@ -68,6 +68,9 @@ pub async fn run_on_demand(directory: &Path, log_to: impl FnOnce(File)) -> anyho
 #[compiled_once]
 async fn serve(directory: &LedgerDirectory, node: &Node) -> anyhow::Result<()> {
     let stop = stop_signal()?;
+    if writing::is_copy() {
+        node.gate.mark_copy();
+    }
     let is_writer = node.gate.is_open() || writing::has_unfinished_work();
     if is_writer {
         node.gate.wake();

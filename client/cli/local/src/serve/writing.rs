@@ -77,7 +77,7 @@ pub(super) fn has_unfinished_work() -> bool {
     Path::new(layout::UNFINISHED).exists() && !is_copy()
 }
 
-fn is_copy() -> bool {
+pub(super) fn is_copy() -> bool {
     let writer =
         serde_json::from_slice::<DirectoryId>(&fs::read(layout::WRITER).unwrap_or_default());
     writer.is_ok_and(|writer| DirectoryId::of(Path::new(".")).is_ok_and(|own| own != writer))
