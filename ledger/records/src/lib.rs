@@ -12,6 +12,8 @@ mod aliases;
 pub mod case;
 #[doc(hidden)]
 pub mod copies;
+#[doc(hidden)]
+pub mod credentials;
 pub mod digests;
 pub mod evidence_set;
 #[doc(hidden)]

@@ -287,6 +287,6 @@ fn content(role: &str, text: &str) -> (String, String, String) {
     (
         role.to_owned(),
         media_type.to_owned(),
-        candor_journal::content::compressed(text.as_bytes()),
+        candor_journal::content::compressed(&candor_records::credentials::mask(text.as_bytes())),
     )
 }

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use candor_client::PACKED_SIZE_MAX;
 use candor_journal::oversized::{CONTENTS_BYTES_MAX, REQUEST_ROLE, shorten};
 use candor_ledger::entry::MEDIA_TYPE_LEN_MAX;
+use candor_records::credentials;
 
 /// One content, before it is fitted into the record.
 pub(crate) struct RawContent<'a> {
@@ -24,8 +25,8 @@ impl RawContent<'_> {
 
 /// Returns the role, media type and encoded value of each content, and whether all are complete.
 ///
-/// Small contents are stored unchanged, and larger ones share the remaining space. A content that
-/// exceeds its share loses its embedded files first, and then its middle.
+/// Small contents lose only their credentials, and larger ones share the remaining space. A content
+/// that exceeds its share loses its embedded files first, and then its middle.
 pub(crate) fn fit(contents: Vec<RawContent<'_>>) -> (Vec<(String, String, String)>, bool) {
     fit_with(contents, candor_journal::content::compressed)
 }
@@ -43,10 +44,10 @@ pub(super) fn fit_with(
     let mut fitted = Vec::new();
     for (index, content) in contents.iter().enumerate() {
         let share = space / (contents.len() - index);
-        let mut bytes = Cow::Borrowed(content.bytes);
+        let mut bytes = credentials::mask(content.bytes);
         if bytes.len() > share && !content.may_fit_once_packed() {
             is_complete = false;
-            bytes = Cow::Owned(shorten(content.bytes, share));
+            bytes = Cow::Owned(shorten(&bytes, share));
         }
 
         space -= bytes.len().min(share);

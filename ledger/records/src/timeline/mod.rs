@@ -648,6 +648,9 @@ impl RecordEntry<'_> {
         if self.revision >= Revision::V3 && self.is_for_linking(field) {
             return false;
         }
+        if self.revision >= Revision::V5 && field == tenant::COMMITMENT_FIELD {
+            return false;
+        }
 
         let is_internal = [tenant::KEY_FIELD, tenant::PERSONS_FIELD].contains(&field);
         !HIDDEN_FIELDS.contains(&field) && (self.revision == Revision::V1 || !is_internal)

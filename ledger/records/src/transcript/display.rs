@@ -9,7 +9,7 @@ use super::model::{Block, Part, Speaker, Tool, ToolResult};
 use crate::case::Case;
 use crate::names;
 use crate::schema::{ServedFrom, Status, field};
-use crate::view::{Record, seconds};
+use crate::view::{Record, Revision, seconds};
 
 /// The ledger's facts about a turn or a tool.
 #[derive(Clone, Debug)]
@@ -20,6 +20,9 @@ pub struct Caption {
     pub facts: Vec<String>,
     pub tokens: Option<String>,
     pub warnings: Vec<String>,
+    /// Whether the warnings mean that the answer may lack its end.
+    #[doc(hidden)]
+    pub may_be_cut: bool,
 }
 
 /// The captions of a case's records.
@@ -28,10 +31,15 @@ pub struct Captions(BTreeMap<u64, Caption>);
 
 impl Captions {
     pub fn new(entries: &[&Entry]) -> Self {
+        Self::under(Revision::default(), entries)
+    }
+
+    #[doc(hidden)]
+    pub fn under(revision: Revision, entries: &[&Entry]) -> Self {
         let case = Case::new(entries.iter().copied());
         let mut captions = BTreeMap::new();
         for record in case.entries().filter_map(Record::of) {
-            let mut caption = Caption::new(record);
+            let mut caption = Caption::new(revision, record);
             if let Some(seq) = case.retracted().get(&record.entry.seq) {
                 caption.warnings.push(format!("retracted by entry {seq}"));
             }
@@ -46,7 +54,7 @@ impl Captions {
 }
 
 impl Caption {
-    fn new(record: Record<'_>) -> Self {
+    fn new(revision: Revision, record: Record<'_>) -> Self {
         let display = |name| names::display(name).into_owned();
         let mut facts = Vec::new();
         match (
@@ -82,9 +90,14 @@ impl Caption {
 
         let reasons = record.get(field::FINISH_REASONS).unwrap_or_default();
         let mut reasons = reasons.iter().filter_map(|reason| reason.as_str());
-        if reasons.any(is_length_limit) {
+        if reasons.clone().any(is_length_limit) {
             warnings.push("the response reached its length limit".to_owned());
         }
+        if revision >= Revision::V5 && reasons.any(is_filter) {
+            warnings.push("the provider's filter stopped the response".to_owned());
+        }
+
+        let may_be_cut = !warnings.is_empty();
         if record.has(field::CONTENTS) {
             warnings.push("too large to be stored completely".to_owned());
         }
@@ -97,8 +110,25 @@ impl Caption {
             facts,
             tokens: tokens.map(|(input, output)| format!("{input} tokens in, {output} out")),
             warnings,
+            may_be_cut,
         }
     }
+}
+
+fn is_filter(finish_reason: &str) -> bool {
+    const REASONS: [&str; 9] = [
+        "blocklist",
+        "content_filter",
+        "content_filtered",
+        "guardrail_intervened",
+        "prohibited_content",
+        "recitation",
+        "refusal",
+        "safety",
+        "spii",
+    ];
+    let reason = finish_reason.to_ascii_lowercase().replace('-', "_");
+    REASONS.iter().any(|end| reason.ends_with(end))
 }
 
 fn is_length_limit(finish_reason: &str) -> bool {

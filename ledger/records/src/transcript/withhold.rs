@@ -21,6 +21,9 @@ const DISTINCT_LEN_MIN: usize = 16;
 /// The members in which Ollama and vLLM return the whole prompt, as tokens.
 const PROMPT_TOKENS: [&str; 3] = ["context", "prompt_logprobs", "prompt_token_ids"];
 
+/// The system prompt of an Azure data source.
+const AZURE_PROMPT: [&str; 2] = ["roleInformation", "role_information"];
+
 /// The system prompts that were taken out of a transcript.
 #[derive(Debug, Default)]
 pub struct SystemPrompts(BTreeSet<String>);
@@ -168,6 +171,9 @@ impl SystemPrompts {
             .chain(&["model", "tools"])
             .any(|name| value.get(name).is_some());
         let is_prompt = |name: &str| {
+            if AZURE_PROMPT.contains(&name) {
+                return true;
+            }
             SYSTEM.contains(&name) && (is_call || (name.starts_with("system") && name != "system"))
         };
 

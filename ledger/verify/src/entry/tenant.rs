@@ -14,6 +14,9 @@ pub const KIND: &str = "candor.tenant";
 pub const SCHEMA: &str = "candor.tenant/1";
 /// The field in which a record names the tenant key that it was written with.
 pub const KEY_FIELD: &str = "candor_key";
+
+/// The field of a record that commits to the key of its contents, in hex. No rule reads it.
+pub const COMMITMENT_FIELD: &str = "candor_commitment";
 /// The field with the pseudonyms of a record's persons after the first, who is in `person`.
 pub const PERSONS_FIELD: &str = "candor_persons";
 /// The media type of a value that is encrypted with a tenant key, up to the key's id.

@@ -39,8 +39,13 @@ pub fn read(bytes: &[u8]) -> Result<String, TextError> {
     // Allocate once: reallocating would leave copies of a secret in memory.
     let mut cleaned = String::with_capacity(text.len() + 1);
     let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
-    for line in text.trim_end().lines() {
-        cleaned.push_str(line.trim_end());
+
+    // A browser does not ignore a no-break space, which at the end of a line disables a style rule.
+    let is_page = text.trim_start().starts_with('<');
+    let is_blank =
+        |char: char| matches!(char, ' ' | '\t' | '\r' | '\n') || (!is_page && char.is_whitespace());
+    for line in text.trim_end_matches(is_blank).lines() {
+        cleaned.push_str(line.trim_end_matches(is_blank));
         cleaned.push('\n');
     }
     Ok(cleaned)

@@ -7,15 +7,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Fault, Finding, quoted};
-use crate::audit::contents::cipher::{ValueKey, key_id};
+use crate::audit::contents::cipher::{ValueKey, commitment, key_id};
 use crate::audit::contents::output::{self, OUTPUT_ROLE};
 use crate::audit::contents::packing::{Form, KEY_ROLE};
 use crate::audit::contents::piece::Piece;
 use crate::audit::evidence::disclosed::DisclosedRecord;
-use crate::entry::tenant::{ENCRYPTED_MEDIA_TYPE, has_own_key};
+use crate::entry::tenant::{COMMITMENT_FIELD, ENCRYPTED_MEDIA_TYPE, has_own_key};
 use crate::entry::{Body, Entry, Subject, Write};
 use crate::format::digest::sha3_256;
 use crate::format::ids::Seq;
+use crate::format::text::parse_hex;
 
 /// The most bytes that a file's pieces have once they are inflated. All stay in memory.
 const INFLATED_LEN_MAX: u64 = 512 << 20;
@@ -23,8 +24,8 @@ const INFLATED_LEN_MAX: u64 = 512 << 20;
 /// The most bytes that a file's contents have once they are rebuilt, which happens one at a time.
 const REBUILT_LEN_MAX: u64 = 4 << 30;
 
-/// A plaintext starts with its media type. These have at least 16 fixed bytes, which bind the
-/// ciphertext to one key even against its writer: see `docs/concepts/threat-model.md`.
+/// A plaintext starts with its media type. These have at least 16 fixed bytes, which make a second
+/// key costlier for the writer of a record without a commitment: see `docs/concepts/threat-model.md`.
 const BINDING_MEDIA_TYPES: [&str; 7] = [
     "application/json",
     "application/octet-stream",
@@ -53,6 +54,7 @@ pub struct Content {
     subject: Subject,
     media_type: String,
     piece: Arc<Piece>,
+    commits_to_key: bool,
 }
 
 impl Contents {
@@ -142,6 +144,9 @@ impl Contents {
         if ciphertext_type.strip_prefix(ENCRYPTED_MEDIA_TYPE) != Some(&id) {
             return Err(wrong_key());
         }
+        if commitment_in(entry).is_some_and(|recorded| recorded != commitment(key, &entry.tenant)) {
+            return Err(wrong_key());
+        }
         let (media_type, plaintext) = ValueKey::new(key, &entry.tenant)
             .decrypt(stored)
             .ok_or_else(wrong_key)?;
@@ -197,6 +202,8 @@ impl Contents {
             subject: entry.subject.clone(),
             media_type,
             piece: Arc::new(piece),
+            // An output has its commitment in its stored bytes.
+            commits_to_key: matches!(entry.body, Body::Write(_)) || commitment_in(entry).is_some(),
         };
         let contents = self.by_record.entry(entry.seq).or_default();
         contents.insert(role.to_owned(), content);
@@ -206,8 +213,7 @@ impl Contents {
     #[doc(hidden)]
     pub fn caveat(&self) -> Option<String> {
         let is_bound = |content: &Content| {
-            // An output commits to its key.
-            matches!(content.subject, Subject::Fingerprint(_))
+            content.commits_to_key
                 || BINDING_MEDIA_TYPES
                     .iter()
                     .any(|known| content.media_type.starts_with(known))
@@ -265,6 +271,13 @@ impl fmt::Debug for Content {
             .field("size", &self.piece.size)
             .finish_non_exhaustive()
     }
+}
+
+fn commitment_in(entry: &Entry) -> Option<[u8; 32]> {
+    let Body::RecordAdd(add) = &entry.body else {
+        return None;
+    };
+    parse_hex(add.record.get(COMMITMENT_FIELD)?.as_str()?)
 }
 
 fn changed(seq: Seq, problem: impl Into<String>) -> Box<Finding> {
