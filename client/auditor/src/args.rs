@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::export::check::Bound;
 use candor_ledger::signature::Algorithm;
-use candor_ledger::verify::Report;
+use candor_ledger::verify::{Fault, Finding, Report};
 use candor_report::contents::ContentCounts;
 use candor_runtime::duration;
 use clap::{Subcommand, ValueEnum};
@@ -92,6 +93,10 @@ pub struct VerifyArgs {
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) require: Vec<Requirement>,
 
+    /// For a report that a browser has saved again: write the page that its data gives to a new file.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) restore_page: Option<PathBuf>,
+
     #[command(flatten)]
     pub(crate) verdict: VerdictArgs,
 
@@ -107,6 +112,22 @@ impl VerifyArgs {
     /// Whether no flag asks for more than the operator's word that a list is complete.
     pub(crate) fn allows_unchecked(&self) -> bool {
         !self.requires(Requirement::Complete) && self.index.replay.is_none()
+    }
+
+    /// Applies `--require dated`.
+    pub(crate) fn require_dated(&self, outside: &OutsideReport, report: &mut Report) {
+        if self.requires(Requirement::Dated)
+            && let Some(finding) = find_undated(outside)
+        {
+            report.add_unmet(finding);
+        }
+    }
+
+    /// Applies `--require issued` to a file that is no report.
+    pub(crate) fn require_report(&self, report: &mut Report) {
+        if self.requires(Requirement::Issued) {
+            report.add_unmet(candor_report::not_issued());
+        }
     }
 
     /// Applies `--require contents`.
@@ -127,7 +148,7 @@ pub(crate) struct VerdictArgs {
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     pub(crate) max_age: Option<Duration>,
 
-    /// Print every check, key, finding, limit and text, instead of at most eight lines.
+    /// Print every check, key, finding, limit and text, instead of a few lines.
     #[arg(long, short = 'v')]
     pub(crate) verbose: bool,
 }
@@ -138,6 +159,21 @@ pub(crate) enum Requirement {
     Complete,
     /// Every content of the records, such as a prompt, is proved or was erased.
     Contents,
+    /// It is a report that the ledger has recorded, so nothing in it was changed since.
+    Issued,
+    /// A witness or a time-stamp authority of your policy has dated all of its entries.
+    Dated,
+}
+
+/// Returns the finding of `--require dated`, unless an outsider's time covers the whole verdict.
+pub(crate) fn find_undated(outside: &OutsideReport) -> Option<Finding> {
+    let is_dated = outside
+        .no_later_than
+        .as_ref()
+        .is_some_and(|time| time.size >= outside.needed);
+    let problem = "you require an outsider's proof of its time, but no witness or time-stamp \
+         authority of your policy covers all of its entries";
+    (!is_dated).then(|| Finding::new(Fault::PolicyNotMet, "not-dated", "the file", problem))
 }
 
 /// Verify a range of the ledger that was written by `candor prove range`.
@@ -187,7 +223,7 @@ pub struct ExportArgs {
 
     /// Require a property in addition to what the export states.
     #[arg(long, value_enum)]
-    pub(crate) require: Option<Requirement>,
+    pub(crate) require: Vec<Requirement>,
 
     #[command(flatten)]
     pub(crate) verdict: VerdictArgs,

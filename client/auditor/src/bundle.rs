@@ -1,12 +1,12 @@
 //! `candor-audit verify` on a report of the console.
 
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Read as _};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::path::Path;
 
 use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
-use candor_ledger::verify::{Judgement, Outcome};
+use candor_ledger::verify::{Fault, Judgement, Outcome};
 use candor_records::mandate::{Answer, Rating};
 use candor_report::case_file::{CASE_FILE_EXTENSION, CaseTally};
 use candor_report::strays::EventTotals;
@@ -40,6 +40,7 @@ pub(crate) fn run(
     expected.index.tenant.clone_from(&args.tenant);
     expected.approvers.clone_from(&args.approvers);
     expected.require_complete = args.requires(Requirement::Complete);
+    expected.require_issued = args.requires(Requirement::Issued);
     expected.index.allow_unchecked = args.allows_unchecked();
     expected
         .add_subject(args.subject.as_deref().unwrap_or_default())
@@ -55,6 +56,7 @@ pub(crate) fn run(
             .map_err(unreadable)?;
     let report = &mut verified.report;
     args.require_contents(verified.contents.counts, report);
+    args.require_dated(&verified.outside, report);
     let age = Age::new(verified.as_of, &report.notes, &verified.outside);
     args.verdict
         .require_age(&age, &mut report.findings, &mut report.outcome);
@@ -71,9 +73,29 @@ pub(crate) fn run(
         .query(args.subject.as_deref(), args.tenant.as_deref());
     let mut summary = summary::of_report(&verified, &query);
     summary.warnings.extend(records.warnings());
+    let findings = verified.report.findings.iter();
+    let grave: Vec<_> = findings
+        .filter(|finding| finding.fault >= Fault::NotUnderstood)
+        .collect();
+    if matches!(grave.as_slice(), [only] if only.code == "text-changed") {
+        summary.no_answer = "None: do not rely on this page. Its data is intact, so `--restore-page \
+             FILE` writes the page that belongs to it: verify and read that";
+        if let Some(path) = &args.restore_page {
+            restore_page(&bundle, path).map_err(|error| ReadError::new(path, error))?;
+            summary.no_answer = "None: do not rely on this page. Verify and read the restored one";
+        }
+    }
+
     let details = || details(&verified, trust, &records);
     let json = || to_json(&verified, trust, &records);
     Ok(args.verdict.print(&summary, output, details, json))
+}
+
+fn restore_page(bundle: &Bundle, path: &Path) -> io::Result<()> {
+    let page = bundle
+        .render()
+        .map_err(|finding| io::Error::other(finding.to_string()))?;
+    File::create_new(path)?.write_all(page.as_bytes())
 }
 
 /// Reads a report's case file, if it has one, with one line in memory.
@@ -105,7 +127,8 @@ fn read_cases(bundle: &Bundle, path: &Path) -> io::Result<Option<CaseTally>> {
 fn details(verified: &Verification, trust: &TrustSummary, records: &Records) -> String {
     let mut page = TextReport::default();
     let report = &verified.report;
-    page.line("report", escaped(&report.subject));
+    let scope = verified.nameless_scope.as_ref().unwrap_or(&report.subject);
+    page.line("report", escaped(scope));
     page.line("", &verified.id);
     for (statement, judgement) in &verified.statements {
         page.judgement("claim", statement, judgement);
@@ -154,11 +177,16 @@ fn to_json(verified: &Verification, trust: &TrustSummary, records: &Records) -> 
     let is_proved = report.outcome == Outcome::Proved;
     let rating = if is_proved { verified.rating } else { None };
 
+    let issued = verified.issued.as_ref().map(|entry| {
+        json!({ "entry": entry.seq.0, "actor": entry.actor, "time": entry.time.to_string() })
+    });
+
     json!({
         "report": "candor.audit.report.v1",
         "outcome": report.outcome.as_str(),
         "exit_code": report.outcome.exit_code(),
         "id": verified.id,
+        "issued": issued,
         "origin": report.origin,
         "tenant": report.tenant,
         "scope": report.subject,

@@ -55,6 +55,8 @@ pub(crate) fn run(
         &saved_heads::options(&args.since)?,
     );
     let verdict = &mut report.report;
+    args.require_report(verdict);
+    args.require_dated(&report.outside, verdict);
     let age = Age::new(report.until, &verdict.notes, &report.outside);
     args.verdict
         .require_age(&age, &mut verdict.findings, &mut verdict.outcome);

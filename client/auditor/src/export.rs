@@ -20,7 +20,7 @@ use candor_ledger::text::{self, TextError};
 use candor_ledger::verify::{Fault, Finding, Outcome, Verdict};
 
 use crate::CommandResult;
-use crate::args::{ExportArgs, Output, Requirement};
+use crate::args::{ExportArgs, Output, Requirement, find_undated};
 use crate::directory::{LineReader, LineStatus};
 use crate::progress::Progress;
 use crate::read::{self, ReadError};
@@ -105,13 +105,25 @@ pub(crate) fn check(
     remark_on_unknown_files(&args.dir, &mut check)?;
     read_lines(&args.dir.join(ENTRIES_FILE), &mut check, on_line)?;
     let (mut report, outside) = check.finish_with_outside(&expectations(args));
-    if args.require == Some(Requirement::Contents) {
+    if args.require.contains(&Requirement::Contents) {
         return Err(ReadError::new(
             &args.dir,
             "an export has no contents: ask for evidence or a report",
         ));
     }
-    if args.require == Some(Requirement::Complete) {
+    if args.require.contains(&Requirement::Issued) {
+        return Err(ReadError::new(
+            &args.dir,
+            "an export has no receipt: ask for a report",
+        ));
+    }
+    if args.require.contains(&Requirement::Dated)
+        && let Some(finding) = find_undated(&outside)
+    {
+        report.findings.push(finding);
+        report.outcome = Outcome::of(&report.findings);
+    }
+    if args.require.contains(&Requirement::Complete) {
         require_complete(&mut report);
     }
 

@@ -33,6 +33,7 @@ mod report;
 mod request;
 mod saved_heads;
 mod summary;
+mod texts;
 #[cfg(feature = "online")]
 mod tiles;
 #[cfg(feature = "timestamps")]

@@ -6,16 +6,14 @@ use candor_ledger::export::check::{Bound, ExportReport};
 use candor_ledger::replay::LedgerReport;
 use candor_ledger::verify::{Finding, Outcome, quoted};
 use candor_records::timeline::seconds;
-use candor_records::transcript::visible;
 use candor_report::Ending;
-use candor_report::contents::ShownText;
 use candor_report::summary::{Age, Asked, Basis, Summary};
 use candor_runtime::now;
 use serde_json::{Value, json};
 
 use crate::args::{ExportArgs, Output, VerdictArgs};
 use crate::report::TextReport;
-use crate::{expiry, read};
+use crate::{expiry, read, texts};
 
 impl VerdictArgs {
     /// Applies `--max-age`. It overrides success, but not a more severe outcome.
@@ -50,14 +48,20 @@ impl VerdictArgs {
     pub(crate) fn text(self, summary: &Summary, details: impl FnOnce() -> String) -> String {
         let mut page = TextReport::default();
         if self.verbose {
-            page.text = details();
+            if let Some((label, warning)) = summary.leading_line() {
+                page.line(label, warning);
+            }
+            page.text.push_str(&details());
             if let Some(contents) = summary.contents() {
-                write_texts(&mut page, &contents.texts);
+                texts::write(&mut page, contents);
             }
             page.gap();
             page.line("question", &summary.question);
+            page.line("answer", summary.answer_on_file());
             if summary.outcome == Outcome::Proved {
-                page.line("answer", summary.full_answer());
+                if let Some((label, text)) = summary.line_on_cases() {
+                    page.line(label, text);
+                }
                 let endings: Vec<_> = summary.endings().iter().map(Ending::describe).collect();
                 page.list("ending", &endings);
                 if let Some(covers) = &summary.covers {
@@ -75,35 +79,6 @@ impl VerdictArgs {
 
         page.outcome_line(summary.outcome);
         page.text
-    }
-}
-
-fn write_texts(page: &mut TextReport, texts: &[ShownText]) {
-    let mut subject = "";
-    for text in texts {
-        if text.subject != subject {
-            subject = &text.subject;
-            page.gap();
-            page.line("contents of", visible(subject));
-        }
-        write_text(page, text);
-    }
-}
-
-/// Every recorded line follows a bar, so that none can pass for a line of the verdict.
-fn write_text(page: &mut TextReport, text: &ShownText) {
-    let state = if text.is_proved {
-        "proved"
-    } else {
-        "NOT PROVED"
-    };
-    page.gap();
-    page.line(
-        state,
-        format_args!("entry {}, {}", text.entry, visible(&text.label)),
-    );
-    for line in text.visible_lines() {
-        page.line("", format_args!("| {line}"));
     }
 }
 

@@ -135,6 +135,8 @@ impl CheckedEvidence {
         }
 
         let report = &mut verified.report;
+        args.require_report(report);
+        args.require_dated(&verified.outside, report);
         let age = Age::of_checkpoint(&report.notes, &verified.outside);
         args.verdict
             .require_age(&age, &mut report.findings, &mut report.outcome);

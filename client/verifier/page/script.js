@@ -15,6 +15,7 @@ const VERDICTS = {
   "proved": ["good", "Proved"],
   "refuted": ["bad", "Refuted"],
   "not proved": ["unknown", "Not proved"],
+  "stated": ["unknown", "Stated by the issuer"],
   "not claimed": ["unknown", "Not claimed"],
 };
 // Above the module's own limits, which it reports. This one only keeps a huge file out of memory.
@@ -52,7 +53,8 @@ async function verify(inputs) {
 async function readInputs(files) {
   const read = async (file) => new Uint8Array(await file.slice(0, FILE_BYTES_MAX).arrayBuffer());
   const values = ["subject", "tenant", "origin"].map((id) => byId(id).value.trim());
-  values.push(byId("complete").checked ? "yes" : "", String(Date.now()), byId("contents").checked ? "yes" : "");
+  const flag = (id) => (byId(id).checked ? "yes" : "");
+  values.push(flag("complete"), String(Date.now()), flag("contents"), flag("issued"));
   const encoder = new TextEncoder();
   return [...(await Promise.all(files.map(read))), ...values.map((value) => encoder.encode(value))];
 }
@@ -105,8 +107,9 @@ function tests(report) {
 
 const summaryLine = ([label, text]) => (label ? [element("strong", "", `${capitalised(label)}:`), ` ${text}`] : text);
 
-function textBlock({ entry, label, lines, base64, proved }) {
-  const [style, word] = VERDICTS[proved ? "proved" : "not proved"];
+function textBlock({ entry, label, lines, base64, proved }, issued) {
+  const unproved = issued ? "stated" : "not proved";
+  const [style, word] = VERDICTS[proved ? "proved" : unproved];
   const heading = paragraph(element("strong", style, `${word}:`), ` ${label}, entry ${entry}`);
   const words = element("blockquote", "", lines.join("\n"));
   words.dir = "auto";
@@ -124,7 +127,8 @@ function textBlock({ entry, label, lines, base64, proved }) {
 function texts(report) {
   return report.texts.flatMap((text, at) => {
     const startsCase = text.subject !== report.texts[at - 1]?.subject;
-    return startsCase ? [element("h3", "", text.subject), textBlock(text)] : [textBlock(text)];
+    const block = textBlock(text, report.issued);
+    return startsCase ? [element("h3", "", text.subject), block] : [block];
   });
 }
 

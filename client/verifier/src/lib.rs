@@ -13,7 +13,7 @@ use candor_verify::time::Micros;
 use verdict::Request;
 
 /// The number of inputs: [`check`] names them in order. The time is in milliseconds, as text.
-const INPUTS: usize = 8;
+const INPUTS: usize = 9;
 
 thread_local! {
     static BUFFERS: RefCell<[Vec<u8>; INPUTS]> = RefCell::default();
@@ -46,6 +46,7 @@ pub extern "C" fn check() -> usize {
         complete,
         now,
         contents,
+        issued,
     ] = BUFFERS.take();
     let optional_text =
         |bytes: &[u8]| (!bytes.is_empty()).then(|| String::from_utf8_lossy(bytes).into());
@@ -57,6 +58,7 @@ pub extern "C" fn check() -> usize {
         origin: optional_text(&origin),
         require_complete: !complete.is_empty(),
         require_contents: !contents.is_empty(),
+        require_issued: !issued.is_empty(),
     };
 
     let now = String::from_utf8_lossy(&now).parse().unwrap_or_default();

@@ -26,6 +26,7 @@ pub(crate) struct Request {
     pub(crate) origin: Option<String>,
     pub(crate) require_complete: bool,
     pub(crate) require_contents: bool,
+    pub(crate) require_issued: bool,
 }
 
 impl Request {
@@ -104,6 +105,9 @@ fn verify_evidence(
     if request.require_contents {
         verified.contents.counts.require_in(&mut verified.report);
     }
+    if request.require_issued {
+        verified.report.add_unmet(candor_report::not_issued());
+    }
 
     let mut summary = verified.summary("this evidence", &file.evidence, &request.question());
     for (file, mut other) in further {
@@ -139,6 +143,9 @@ fn verify_completeness(
 ) -> Result<Verified, String> {
     if request.require_contents {
         return Err("A complete answer has no contents: ask for evidence or a report".to_owned());
+    }
+    if request.require_issued {
+        return Err("A complete answer has no receipt: ask for a report".to_owned());
     }
 
     let mut expected = ExpectedIndex::default();
@@ -186,12 +193,16 @@ fn verify_report(
     expected.index.tenant.clone_from(&request.tenant);
     expected.index.allow_unchecked = true;
     expected.require_complete = request.require_complete;
+    expected.require_issued = request.require_issued;
     expected.add_subject(request.subject.as_deref().unwrap_or_default())?;
 
     let options = AuditOptions::default();
     let mut verified = candor_report::verify(page, bundle, &policy, &expected, &options)?;
     if request.require_contents {
         verified.contents.counts.require_in(&mut verified.report);
+    }
+    if let Some(scope) = &verified.nameless_scope {
+        verified.report.subject.clone_from(scope);
     }
 
     let entries = verified.cases.iter().flat_map(|case| &case.entries);

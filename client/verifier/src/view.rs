@@ -67,6 +67,14 @@ fn report(verified: &Verified, now: Micros) -> Value {
         ("outside", list(verified.outside.summary())),
         ("claims", list(claims.chain(statements))),
         ("id", id.into()),
+        (
+            "issued",
+            verified
+                .summary
+                .contents()
+                .is_some_and(|contents| contents.is_issued)
+                .into(),
+        ),
         ("not_proved", list(not_proved)),
         ("tests", tests(&report.tests)),
         ("checkpoints", list(report.notes.iter().map(checkpoint))),

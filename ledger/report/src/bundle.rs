@@ -80,6 +80,20 @@ pub struct Bundle {
     pub withheld: Withheld,
     /// The parts that rest on the producer's word.
     pub unverified: Unverified,
+    /// From layout 5 on, the proof that the ledger has recorded all of the above.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) issued: Option<Issued>,
+}
+
+/// The receipt of the entry that records a report. It is later than the report's checkpoint,
+/// so it has its own.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Issued {
+    pub(crate) salt: Packed,
+    pub(crate) receipt: String,
+    pub(crate) changes: Vec<String>,
+    pub(crate) outside: String,
 }
 
 /// Consecutive positions of the ledger, proved together like an export.
@@ -249,6 +263,8 @@ pub enum Topic {
     Omission,
     /// A violation that the file cannot show, because an approval is withheld.
     Violation,
+    /// From layout 5 on, a finding that no case shows, and that somebody has closed.
+    ClosedFinding,
 }
 
 impl Remark {
@@ -338,6 +354,7 @@ impl Bundle {
             figures: None,
             withheld: Withheld::default(),
             unverified: Unverified::default(),
+            issued: None,
         }
     }
 
@@ -384,6 +401,9 @@ impl Bundle {
         let may_have_case_file =
             self.revision() >= Revision::V4 && self.scope.is_period() && self.has_excerpts();
         if self.has_case_file() && !may_have_case_file {
+            return true;
+        }
+        if self.issued.is_some() && self.revision() < Revision::V5 {
             return true;
         }
         if self.revision() >= Revision::V4 {

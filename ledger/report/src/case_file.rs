@@ -106,7 +106,13 @@ impl CaseTally {
     /// # Errors
     /// Says what is wrong with it. The report's verdict will have that too.
     pub fn add(&mut self, line: Vec<u8>) -> Result<(), Box<Finding>> {
-        let part = serde_json::from_slice(&line);
+        // An editor may have added a byte-order mark, or an empty line.
+        let json = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line);
+        if json.trim_ascii().is_empty() {
+            return Ok(());
+        }
+
+        let part = serde_json::from_slice(json);
         drop(line);
         let result = match part {
             Ok(part) => self.add_part(part),

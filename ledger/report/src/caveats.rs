@@ -72,3 +72,11 @@ pub(crate) const OPERATORS_LIST: &str =
 /// For a report on a person that has no proof from the index.
 pub(crate) const SENDERS_LIST: &str =
     "that nothing is missing, which is the sender's word: the report has no proof of it";
+
+/// Leads the verdict on a page that has stated parts, and no receipt.
+pub(crate) const NO_RECEIPT: &str = "this file has no receipt, so anybody could have changed what its \
+     issuer stated: names, remarks, and all else that is not proved from the ledger's entries";
+
+/// For a report with a receipt.
+pub(crate) const STATEMENTS_TRUE: &str = "that the parts marked \"Stated by the issuer\" are true: \
+     the receipt shows only that they are unchanged";

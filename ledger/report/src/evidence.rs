@@ -90,6 +90,9 @@ impl VerifiedEvidence {
         self.report
             .caveats
             .push(caveats::TIMELINE_REMARKS.to_owned());
+        if TimelinePage::has_statements(page) {
+            self.report.caveats.push(caveats::NO_RECEIPT.to_owned());
+        }
         if self.report.outcome == Outcome::Proved
             && let Err(finding) = TimelinePage::check(page, file)
         {

@@ -44,6 +44,12 @@ pub struct Figures {
     /// From layout 5 on.
     #[serde(default, skip_serializing_if = "Outcomes::is_empty")]
     pub(crate) outcomes: Outcomes,
+    /// From layout 5 on, by the position of the approval. Uses without approved terms are under 0.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) mandates: BTreeMap<u64, MandateUse>,
+    /// From layout 5 on, the legal holds that were lifted, by who did it.
+    #[serde(default, skip_serializing_if = "Ranking::is_empty")]
+    pub(crate) lifted_holds: Ranking,
     /// Every spelling of a model, also in retracted cases.
     pub(crate) models: BTreeSet<ModelKey>,
     /// The cases by the name that the page shows, in its order.
@@ -133,6 +139,15 @@ pub(crate) struct Outcomes {
     pub(crate) harms: Ranking,
 }
 
+/// The cases under one approval.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct MandateUse {
+    pub(crate) cases: usize,
+    /// Its limits on results and tools, in words.
+    pub(crate) limits: Vec<String>,
+}
+
 impl Trials {
     pub(crate) fn is_empty(&self) -> bool {
         self.without_effect == 0 && self.carried_out == 0
@@ -184,6 +199,10 @@ impl Counts {
 }
 
 impl Ranking {
+    fn is_empty(&self) -> bool {
+        self.total == 0
+    }
+
     /// Counts values, each given by the key by which it compares, and as it is spelled.
     pub(crate) fn extend(&mut self, values: impl Iterator<Item = (String, String)>) {
         if self.counts.len() > DISTINCT_MAX {

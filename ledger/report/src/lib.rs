@@ -27,6 +27,7 @@ mod evidence;
 mod expired;
 #[doc(hidden)]
 pub mod figures;
+mod issued;
 mod issuer;
 mod judge;
 mod listing;
@@ -57,6 +58,8 @@ pub use ending::{Ending, later_change_warning};
 pub use evidence::VerifiedEvidence;
 #[doc(hidden)]
 pub use expired::{Expired, expired_json};
+#[doc(hidden)]
+pub use issued::not_issued;
 pub use issuer::{Issuer, LocalZone};
 pub use outline::Outline;
 #[doc(hidden)]

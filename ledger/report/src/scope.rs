@@ -65,6 +65,9 @@ pub struct Expected {
     pub approvers: Vec<String>,
     /// Whether every case and model must be proved to have no further entries.
     pub require_complete: bool,
+    /// Whether the ledger must have recorded the report.
+    #[doc(hidden)]
+    pub require_issued: bool,
 }
 
 impl Scope {

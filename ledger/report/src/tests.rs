@@ -22,6 +22,7 @@ use crate::{Bundle, Expected, Scope, Verification, timeline_html, verify};
 
 mod case_files;
 mod conversations;
+mod edits;
 mod periods;
 mod words;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use candor_ledger::anchoring::{AuditOptions, OutsideProofs, OutsideReport};
+use candor_ledger::anchoring::{AuditOptions, OutsideReport};
 use candor_ledger::entry::Entry;
 use candor_ledger::entry::tenant::is_register;
 use candor_ledger::ids::{Seq, TreeSize};
@@ -17,6 +17,7 @@ use candor_ledger::verify::{
     CheckpointVerdict, Fault, Finding, Judgement, NOT_AUDITED, Outcome, Report, Tests, Verdict,
     quoted, verify_checkpoint,
 };
+use candor_records::lineage::is_turn;
 use candor_records::mandate::{Answer, Question, Rating};
 use candor_records::review::Review;
 use candor_records::timeline::seconds;
@@ -30,13 +31,11 @@ use crate::contents::ShownContents;
 use crate::ending::Ending;
 use crate::entries::Entries;
 use crate::expired::{Expired, is_about_expiry};
+use crate::issued::{not_issued, parse_proofs};
 use crate::judge::judge_cases;
 use crate::scope::Expected;
 use crate::strays::EventTotals;
 use crate::{Failure, completeness, coverage, page, unreadable};
-
-/// As in index evidence.
-const CHANGES_MAX: usize = 2_048;
 
 /// The findings that a verdict on completeness gives as its reasons.
 const REASONS_MAX: usize = 3;
@@ -97,6 +96,14 @@ pub struct Verification {
     pub contents: ShownContents,
     /// The number of RFC 3161 tokens in the file.
     pub timestamps: usize,
+    /// The entry that records the report, if the file proves one.
+    #[doc(hidden)]
+    pub issued: Option<Entry>,
+    /// The scope without the person's name, if neither a receipt nor a key confirms that.
+    #[doc(hidden)]
+    pub nameless_scope: Option<String>,
+    /// Whether the scope goes by a name that only the tenant key gives.
+    pub(crate) has_keyed_scope: bool,
 }
 
 /// One case of a report.
@@ -144,7 +151,7 @@ pub fn verify_with_cases(
     expected: &Expected,
     options: &AuditOptions,
 ) -> Result<Verification, String> {
-    let (changes, proofs) = parse_changes_and_proofs(bundle)?;
+    let (changes, proofs) = parse_proofs(&bundle.changes, &bundle.outside)?;
     let entries = Entries::from_bundle(bundle);
     let by_seq = entries.as_ref().ok().map(|entries| &entries.by_seq);
     let needed = by_seq.and_then(|by_seq| by_seq.last_key_value()?.0.size_including());
@@ -154,15 +161,14 @@ pub fn verify_with_cases(
     let mut findings = [&*signed.findings, &expected.index.replay_findings].concat();
 
     let data = bundle.to_json();
-    let selection = entries
-        .as_ref()
-        .map_err(Clone::clone)
-        .and_then(|entries| Selection::for_page(bundle, entries));
+    let readable = entries.as_ref().map_err(Clone::clone);
+    let selection = readable.and_then(|entries| Selection::for_page(bundle, entries));
     match &selection {
         Ok(selection) => findings.extend(check_page(page, selection, &data, cases)),
         Err(finding) => findings.push(Finding::clone(finding)),
     }
     let selection = selection.ok();
+    let issued = check_receipt(bundle, policy, options, &mut findings);
 
     // The findings after this point do not bear on whether the file was changed.
     let tamper_evident = judge_integrity(&findings, signed.checkpoint.is_some());
@@ -188,6 +194,8 @@ pub fn verify_with_cases(
         independently_verifiable: signed.note.judgement.clone(),
     };
 
+    findings.extend((expected.require_issued && issued.is_none()).then(not_issued));
+
     let outcome = Outcome::of(&findings);
     let mut verification = Verification {
         id: page::id(&data),
@@ -210,6 +218,9 @@ pub fn verify_with_cases(
         partial_cases: bundle.withheld.cases.len(),
         contents: ShownContents::default(),
         timestamps: proofs.timestamps.len(),
+        issued,
+        nameless_scope: None,
+        has_keyed_scope: false,
         report: Report {
             outcome,
             origin: bundle.note.lines().next().unwrap_or_default().to_owned(),
@@ -228,6 +239,25 @@ pub fn verify_with_cases(
         verification.describe_cases(selection, expected, cases);
     }
     Ok(verification)
+}
+
+/// Returns the entry that records the report, or adds what is wrong with its receipt.
+fn check_receipt(
+    bundle: &Bundle,
+    policy: &Policy,
+    options: &AuditOptions,
+    findings: &mut Vec<Finding>,
+) -> Option<Entry> {
+    match bundle.issued.as_ref()?.verify(bundle, policy, options) {
+        Ok(entry) => entry,
+        Err(finding) => {
+            // A wrong policy or a changed entry fails the receipt too, which adds nothing.
+            if findings.iter().all(|other| other.fault < finding.fault) {
+                findings.push(*finding);
+            }
+            None
+        }
+    }
 }
 
 /// Returns whose word the list of cases is, if the recipient has no means to ask for more. The pages
@@ -261,6 +291,22 @@ fn dates(
 }
 
 impl Verification {
+    fn describe_scope(&mut self, selection: &Selection<'_>, expected: &Expected) {
+        let scope = &selection.bundle.scope;
+        let mut records = selection.cases.iter().flat_map(Case::records);
+        self.has_keyed_scope =
+            scope.pseudonym.is_some() || (scope.case.is_some() && records.any(is_turn));
+
+        // A pseudonym that the reader knows confirms whom it is about, but not how they are called.
+        let is_confirmed = expected.index.person.is_some()
+            && !coverage::has_unchecked_pseudonym(selection.bundle, expected);
+        if scope.pseudonym.is_some() && self.issued.is_none() && !is_confirmed {
+            let mut nameless = scope.clone();
+            nameless.person = Some("a person whose name is not confirmed".to_owned());
+            self.nameless_scope = Some(nameless.to_string());
+        }
+    }
+
     /// Fills in the parts that need the report's cases, which an unreadable report lacks.
     fn describe_cases(
         &mut self,
@@ -287,6 +333,7 @@ impl Verification {
         }
         let current = rejudged.as_ref().unwrap_or(selection);
 
+        self.describe_scope(selection, expected);
         self.statements = statements(selection, current, &self.report.tests);
 
         // The statements are about the time so far, which the index proves. The test claims more.
@@ -302,6 +349,7 @@ impl Verification {
         self.not_proved
             .splice(..0, self.unproved_list.map(str::to_owned));
         self.contents = selection.shown_contents();
+        self.contents.is_issued = self.issued.is_some();
         if let Some(cases) = cases {
             let counts = &mut self.contents.counts;
             counts.left_out = cases
@@ -359,23 +407,6 @@ fn check_page(
     findings.extend(selection.unrelated().map(unrelated_entry_finding));
     findings.extend(compare_page(page, selection, data));
     findings
-}
-
-fn parse_changes_and_proofs(bundle: &Bundle) -> Result<(Vec<Receipt>, OutsideProofs), String> {
-    if bundle.changes.len() > CHANGES_MAX {
-        return Err(format!("`changes` has more than {CHANGES_MAX} receipts"));
-    }
-
-    let changes = bundle
-        .changes
-        .iter()
-        .map(|text| Receipt::parse(text.as_bytes()))
-        .collect::<Result<_, _>>();
-    let proofs = OutsideProofs::parse(bundle.outside.as_bytes());
-    Ok((
-        changes.map_err(|error| format!("invalid `changes`: {error}"))?,
-        proofs.map_err(|error| format!("invalid `outside`: {error}"))?,
-    ))
 }
 
 /// Requires every entry that the index lists, and withholding only where it has a reason.

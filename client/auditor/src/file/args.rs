@@ -43,6 +43,10 @@ pub struct FileArgs {
     #[arg(long, value_enum, value_delimiter = ',')]
     require: Vec<Requirement>,
 
+    /// For a report that a browser has saved again: write the page that its data gives to a new file.
+    #[arg(long, value_name = "FILE")]
+    restore_page: Option<PathBuf>,
+
     /// For a report: reject it if it accepts the approvals of any other actor (repeatable).
     #[arg(long = "approver", value_name = "ACTOR")]
     approvers: Vec<String>,
@@ -90,6 +94,7 @@ impl FileArgs {
             origin: self.origin,
             approvers: self.approvers,
             require: self.require,
+            restore_page: self.restore_page,
             verdict: self.verdict,
             index: self.index,
         };
@@ -156,6 +161,18 @@ impl Request {
             (
                 "--require",
                 args.requires(Requirement::Contents) && !is_about_subject,
+            ),
+            (
+                "--require",
+                args.requires(Requirement::Issued) && !is_about_subject,
+            ),
+            (
+                "--require",
+                args.requires(Requirement::Dated) && !is_about_tenant,
+            ),
+            (
+                "--restore-page",
+                args.restore_page.is_some() && kind != Kind::Report,
             ),
             (
                 "--request",

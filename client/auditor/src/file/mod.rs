@@ -113,7 +113,7 @@ impl FileCheck {
                     to: None,
                     tenant: args.tenant.clone(),
                     origin: args.origin.clone(),
-                    require: args.require.first().copied(),
+                    require: args.require.clone(),
                     verdict: args.verdict,
                 };
                 return export::run(&args, self.output);
@@ -159,6 +159,10 @@ impl FileCheck {
         let Some(kind) = kind else {
             let bytes = read::read_limited(input, path, EVIDENCE_LEN_MAX)?;
             let text = text::read(&bytes).map_err(|error| self.error(error))?;
+            // A browser shows a page differently if other white space precedes it.
+            if candor_report::is_html(&text) {
+                return self.verify_text(text.trim_ascii_start());
+            }
             return self.verify_text(text.trim_start());
         };
 

@@ -231,7 +231,7 @@ fn export_args(dir: &Path, policy: &Policy) -> ExportArgs {
         to: None,
         tenant: None,
         origin: None,
-        require: None,
+        require: Vec::new(),
         verdict: VerdictArgs::default(),
     }
 }

@@ -24,10 +24,15 @@ impl ContentCounts {
     }
 
     /// Returns the sentence for a verdict's answer, unless the records have no contents.
-    pub(crate) fn describe(self) -> Option<String> {
+    pub(crate) fn describe(self, is_issued: bool) -> Option<String> {
+        let unproved = if is_issued {
+            "stated by the issuer"
+        } else {
+            "shown but NOT proved"
+        };
         let states = [
             (self.proved, "proved"),
-            (self.unproved, "shown but NOT proved"),
+            (self.unproved, unproved),
             (self.left_out, "not in this file"),
             (self.erased, "erased"),
         ];

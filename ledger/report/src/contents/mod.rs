@@ -13,7 +13,7 @@ pub(crate) use case::CaseContents;
 pub use counts::ContentCounts;
 pub use results::{ShownDelivery, ShownResult};
 pub use shown::{ShownContents, ShownText};
-pub use withhold::withhold;
+pub use withhold::{Hidden, withhold, withhold_from_person};
 
 /// Starts the title of a table with the words of calls outside a person's cases.
 pub const FURTHER_CALLS: &str = "Further calls about this person";

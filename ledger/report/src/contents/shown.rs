@@ -1,15 +1,11 @@
 //! The contents of a file, as a verdict lists them.
 
-use std::collections::BTreeMap;
-
 use candor_ledger::contents::Contents;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::evidence::Evidence;
 use candor_ledger::text::base64;
-use candor_records::schema::{Status, field};
 use candor_records::timeline::describe_content;
-use candor_records::transcript::{Block, Part, visible};
-use candor_records::view::Record;
+use candor_records::transcript::{Block, Caption, Captions, Part, visible};
 use serde::Serialize;
 
 use super::case::CaseContents;
@@ -27,6 +23,9 @@ pub struct ShownContents {
     /// For a fingerprint, its results, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub results: Vec<ShownResult>,
+    /// Whether a receipt shows that the texts without proof are as the issuer stated them.
+    #[serde(skip)]
+    pub is_issued: bool,
 }
 
 /// One part of a message, or one other content. Nothing in it is escaped.
@@ -84,7 +83,7 @@ impl ShownContents {
     pub(crate) fn add(&mut self, subject: &Subject, entries: &[&Entry], case: &CaseContents) {
         let counts = case.counts();
         self.counts += counts;
-        let mut unfinished = unfinished_calls(entries);
+        let captions = case.transcript.as_ref().map(|_| Captions::new(entries));
 
         for turn in case
             .transcript
@@ -110,7 +109,10 @@ impl ShownContents {
                 }
             }
 
-            if let Some(text) = unfinished.remove(&turn.entry) {
+            let caption = captions
+                .as_ref()
+                .and_then(|captions| captions.get(turn.entry));
+            if let Some(text) = caption.and_then(describe_warnings) {
                 self.texts.push(ShownText {
                     subject: subject.to_string(),
                     entry: turn.entry,
@@ -154,21 +156,16 @@ impl ShownContents {
     }
 }
 
-/// Returns a remark for each entry whose answer may lack its end, which could change its meaning.
-fn unfinished_calls(entries: &[&Entry]) -> BTreeMap<u64, String> {
-    let mut remarks = BTreeMap::new();
-    for record in entries.iter().filter_map(|entry| Record::of(entry)) {
-        if let Some(status @ (Status::Incomplete | Status::Timeout | Status::Error)) =
-            record.get(field::STATUS)
-        {
-            let cause = record.get(field::ERROR_TYPE).unwrap_or(status.name());
-            remarks.insert(
-                record.entry.seq.0,
-                format!("This call did not finish ({cause}), so any answer may be cut off."),
-            );
-        }
+/// Returns the warnings of a turn's caption, such as that its answer lacks its end.
+fn describe_warnings(caption: &Caption) -> Option<String> {
+    let warnings = caption.warnings.join("; ");
+    match (caption.may_be_cut, warnings.is_empty()) {
+        (_, true) => None,
+        (true, _) => Some(format!(
+            "This call did not finish ({warnings}), so any answer may be cut off."
+        )),
+        (false, _) => Some(format!("This record is marked: {warnings}.")),
     }
-    remarks
 }
 
 /// Takes a block apart, so that a tool's result does not pass for the words of its caller.

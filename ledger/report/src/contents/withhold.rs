@@ -10,14 +10,24 @@ use candor_ledger::contents::{Contents, DisclosedRecord};
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 use candor_ledger::verify::Finding;
-use candor_records::transcript::{self, Block, Part, Speaker, SystemPrompts, Transcript, Turn};
+use candor_records::credentials;
+use candor_records::transcript::{
+    self, Block, Part, Speaker, SystemPrompts, Transcript, Turn, has_more_than_messages,
+};
 use candor_records::view::Record;
 
 use super::case::CaseContents;
 use crate::bundle::{Content, StatedTexts, StatedTurn};
 
-/// Removes from `records` what the reader of `entries` must not get, and returns the texts to show
-/// in its place. `opened` has the contents of all the records.
+/// What a person is not given. A credential never is.
+#[derive(Clone, Copy, Debug)]
+pub struct Hidden {
+    pub system_prompts: bool,
+    /// The members of a request or a response beside its messages.
+    pub settings: bool,
+}
+
+/// Like [`withhold_from_person`], which then hides the settings too.
 ///
 /// # Errors
 /// Fails if the records do not match the entries.
@@ -27,12 +37,52 @@ pub fn withhold(
     entries: &[&Entry],
     hides_system_prompts: bool,
 ) -> Result<StatedTexts, Box<Finding>> {
+    let hidden = Hidden {
+        system_prompts: hides_system_prompts,
+        settings: true,
+    };
+    withhold_from_person(records, opened, entries, hidden)
+}
+
+/// Removes from `records` what the reader of `entries` must not get, and returns the texts to show
+/// in its place. `opened` has the contents of all the records.
+///
+/// # Errors
+/// Fails if the records do not match the entries.
+pub fn withhold_from_person(
+    records: &mut Vec<DisclosedRecord>,
+    opened: &Contents,
+    entries: &[&Entry],
+    hidden: Hidden,
+) -> Result<StatedTexts, Box<Finding>> {
     let mut whole = CaseContents::new(entries, opened, StatedTexts::default());
-    let prompts = hides_system_prompts
-        .then(|| SystemPrompts::take_from(whole.transcript.get_or_insert_default()));
+    let transcript = whole.transcript.get_or_insert_default();
+    let prompts = hidden
+        .system_prompts
+        .then(|| SystemPrompts::take_from(transcript));
+
+    let mut private = BTreeSet::new();
+    let mut with_credentials = BTreeSet::new();
+    for (seq, role, content) in opened.iter() {
+        let bytes = content.to_bytes();
+        let source = transcript::Content::new(role, content.media_type(), &bytes);
+        let has_credential = credentials::are_in(&bytes);
+        if has_credential {
+            with_credentials.insert(seq);
+        }
+        if has_credential
+            || (hidden.settings && transcript.covers(seq, role) && has_more_than_messages(source))
+            || prompts
+                .as_ref()
+                .is_some_and(|prompts| prompts.may_be_in(source))
+        {
+            private.insert((seq, role));
+        }
+    }
+    transcript.keep_messages(|entry| hidden.settings || with_credentials.contains(&Seq(entry)));
 
     let by_seq: BTreeMap<_, _> = entries.iter().map(|entry| (entry.seq, *entry)).collect();
-    let disclosable = find_disclosable(opened, &by_seq, prompts.as_ref());
+    let disclosable = find_disclosable(opened, &by_seq, &private);
     let mut affected = BTreeSet::new();
     for record in records.iter_mut() {
         let count = record.stored.len();
@@ -76,10 +126,10 @@ pub fn withhold(
 fn find_disclosable<'c>(
     opened: &'c Contents,
     shown: &BTreeMap<Seq, &Entry>,
-    prompts: Option<&SystemPrompts>,
+    private: &BTreeSet<(Seq, &str)>,
 ) -> BTreeSet<(Seq, &'c str)> {
     let mut disclosable = BTreeSet::new();
-    for (seq, role, content) in opened.iter() {
+    for (seq, role, _) in opened.iter() {
         let record = shown.get(&seq).and_then(|entry| Record::of(entry));
         let Some(recorded) = record.and_then(|record| record.body.content.get(role)) else {
             continue;
@@ -90,11 +140,7 @@ fn find_disclosable<'c>(
             continue;
         }
 
-        let has_prompt = prompts.is_some_and(|prompts| {
-            let bytes = content.to_bytes();
-            prompts.may_be_in(transcript::Content::new(role, content.media_type(), &bytes))
-        });
-        if !has_prompt {
+        if !private.contains(&(seq, role)) {
             disclosable.insert((seq, role));
         }
     }
@@ -104,7 +150,12 @@ fn find_disclosable<'c>(
 fn without_prompts(content: &Content, prompts: Option<&SystemPrompts>) -> Content {
     let cleaned = prompts.and_then(|prompts| prompts.remove_from(content.as_source()));
     let bytes = cleaned.as_ref().map_or(&*content.value.0, String::as_bytes);
-    Content::new(Seq(content.seq), &content.role, &content.media_type, bytes)
+    Content::new(
+        Seq(content.seq),
+        &content.role,
+        &content.media_type,
+        &credentials::mask(bytes),
+    )
 }
 
 /// Returns what the whole conversation has beyond its proved part. A record with a withheld content

@@ -44,6 +44,8 @@ impl Figures {
             let approvals = selection.approvals(selection.bundle.revision());
             self.trials.add(selection, &approvals);
             self.outcomes.add(selection, &approvals);
+            self.add_mandates(selection, &approvals);
+            self.add_lifted_holds(selection);
         }
     }
 

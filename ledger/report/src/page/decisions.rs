@@ -12,13 +12,8 @@ use crate::figures::{Decisions, Ranking};
 
 pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
     let decisions = &selection.figures.decisions;
-    let trials = &selection.figures.trials;
     let Some((first, last)) = decisions.dates else {
-        page.text("p", "No case counts in this report.");
-        if !trials.is_empty() {
-            page.text("p", &trials.describe());
-        }
-        return;
+        return page.text("p", "No case counts in this report.");
     };
 
     let dates = days(
@@ -48,11 +43,6 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
             "Result after review"
         };
         facts.push((ending, describe_endings(selection)));
-
-        let outcomes = &selection.figures.outcomes;
-        facts.push(("What followed", outcomes.describe()));
-        facts.push(("Recorded harm", most_frequent(&outcomes.harms)));
-        facts.push(("Trials", trials.describe()));
         if selection.bundle.scope.is_period() {
             facts.push(("Accuracy", accuracy::describe(selection)));
         }
@@ -109,7 +99,7 @@ fn describe_awaiting(decisions: &Decisions) -> String {
 }
 
 /// Returns one case's ending, or the results of several if reviewers changed any.
-fn describe_endings(selection: &Selection<'_>) -> String {
+pub(super) fn describe_endings(selection: &Selection<'_>) -> String {
     if selection.figures.cases == 1
         && let Some(case) = selection.unretracted_cases().next()
     {

@@ -8,7 +8,7 @@ use candor_records::schema::{RecordKind, field};
 use candor_records::view::Record;
 
 use super::decisions::most_frequent;
-use super::words::{NAME_CHARS_MAX, counted, number, truncate};
+use super::words::{NAME_CHARS_MAX, counted, truncate};
 use crate::cases::Selection;
 use crate::figures::{Outcomes, Trials};
 
@@ -113,7 +113,7 @@ impl Outcomes {
         }
     }
 
-    /// Returns an empty text if no outcome is recorded, and no reviewer replaced a result.
+    /// Returns an empty text if no outcome is recorded.
     pub(super) fn describe(&self) -> String {
         let mut sentences = Vec::new();
         for (result, actions) in &self.by_result {
@@ -122,12 +122,6 @@ impl Outcomes {
                 result => result,
             };
             sentences.push(format!("After {result}: {}.", most_frequent(actions)));
-        }
-        if self.unconfirmed_overrides > 0 {
-            sentences.push(format!(
-                "Changes by a reviewer that no outcome shows to be carried out: {}.",
-                number(self.unconfirmed_overrides)
-            ));
         }
         sentences.join(" ")
     }

@@ -6,7 +6,7 @@ use candor_records::mandate::Finding;
 use candor_records::schema::{RecordKind, field};
 use candor_records::view::{Record, Revision};
 
-use super::html::{Html, NOT_VERIFIED, cell};
+use super::html::{Html, cell};
 use super::measures;
 use super::totals;
 use super::words::{breach, counted, day, number, reason};
@@ -145,7 +145,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
         vec![cell(&remark.title), cell(&remark.text), cell(&response)]
     });
     let columns = ["Model", "Result", "What was done"];
-    write_table(page, "Fairness and drift", NOT_VERIFIED, &columns, rows);
+    write_table(page, "Fairness and drift", page.stated(), &columns, rows);
 
     let columns = ["Case", "Retraction", "Violations in the retracted records"];
     let rows = retracted.iter().map(|case| retraction_row(case));

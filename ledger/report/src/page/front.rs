@@ -1,6 +1,7 @@
 //! The first two pages of a report on a period or a case, for a reader who does not know Candor.
 //!
 //! Every list here has a limit, so that they fit on two sheets of A4 whatever the number of cases.
+//! From layout 5 on, `overview` arranges these sections.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,8 @@ use candor_records::view::{Record, Revision};
 use super::decisions;
 use super::exceptions::{Response, Violation, describe_findings, is_failed_test};
 use super::gaps::{self, REASON_CHARS_MAX};
-use super::html::{Html, NOT_VERIFIED, Text, cell};
+use super::html::{Html, Text, cell};
+use super::sections::required_flag;
 use super::totals;
 use super::words::{
     ITEMS_MAX, NAME_CHARS_MAX, breach, counted, day, join_first, number, readable, truncate,
@@ -51,13 +53,13 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
         write_violations(page, selection, violations);
     });
     if selection.bundle.scope.is_period() {
-        let title = format!("Fairness and drift {NOT_VERIFIED}");
+        let title = format!("Fairness and drift {}", page.stated());
         section(page, &title, |page| {
             write_fairness_and_drift(page, selection);
         });
     }
 
-    let title = format!("What the laws ask {NOT_VERIFIED}");
+    let title = format!("What the laws ask {}", page.stated());
     section(page, &title, |page| write_laws(page, selection));
     section(page, "What is not evidenced", |page| {
         let always = "The log cannot show a decision that was never recorded, or that what a record \
@@ -89,17 +91,17 @@ pub(super) fn write_issuer(page: &mut Html, selection: &Selection<'_>) {
         Some(format!("{label} {value}."))
     });
     let text = sentences.collect::<Vec<_>>().join(" ");
-    page.line(format_args!("<p>{} {NOT_VERIFIED}</p>", Text(&text)));
+    page.line(format_args!("<p>{} {}</p>", Text(&text), page.stated()));
 }
 
 /// Adds a section whose body `add` writes. `title` is markup.
-fn section(page: &mut Html, title: &str, add: impl FnOnce(&mut Html)) {
+pub(super) fn section(page: &mut Html, title: &str, add: impl FnOnce(&mut Html)) {
     page.line(format_args!("<section>\n<h2>{title}</h2>"));
     add(page);
     page.line("</section>");
 }
 
-fn write_models(page: &mut Html, selection: &Selection<'_>) {
+pub(super) fn write_models(page: &mut Html, selection: &Selection<'_>) {
     let models = &selection.figures.cases_by_model;
     if models.is_empty() {
         return page.text("p", "No record names a model.");
@@ -134,6 +136,9 @@ fn write_models(page: &mut Html, selection: &Selection<'_>) {
         page.text("p class=\"quiet\"", &format!("The annex has {more}."));
     }
 
+    if selection.bundle.revision() >= Revision::V5 {
+        return;
+    }
     if selection.bundle.revision() >= Revision::V4 {
         return list_limits(page, selection);
     }
@@ -207,7 +212,7 @@ fn shorten_limits(limits: &[String]) -> Vec<String> {
     items
 }
 
-fn describe_approval(selection: &Selection<'_>, events: &[&Entry]) -> String {
+pub(super) fn describe_approval(selection: &Selection<'_>, events: &[&Entry]) -> String {
     let approvals = events
         .iter()
         .filter_map(|entry| Record::of(entry))
@@ -271,7 +276,11 @@ fn describe_documents(selection: &Selection<'_>, events: &[&Entry]) -> String {
     }
 }
 
-fn write_violations(page: &mut Html, selection: &Selection<'_>, violations: &[Violation<'_>]) {
+pub(super) fn write_violations(
+    page: &mut Html,
+    selection: &Selection<'_>,
+    violations: &[Violation<'_>],
+) {
     let by_case = violations.iter().map(|violation| {
         let sentences = describe_findings(violation.findings.iter().copied());
         let mut description = sentences
@@ -361,7 +370,7 @@ fn question_row(
     ])
 }
 
-fn write_fairness_and_drift(page: &mut Html, selection: &Selection<'_>) {
+pub(super) fn write_fairness_and_drift(page: &mut Html, selection: &Selection<'_>) {
     let topics = [
         (
             "Fairness",
@@ -396,6 +405,10 @@ fn write_fairness_and_drift(page: &mut Html, selection: &Selection<'_>) {
             }
             (0, 0, 0) => "Not evidenced: no test covers this period.".to_owned(),
             (_, 0, 0) => format!("Yes, in {}.", counted(passed, "test")),
+            (_, 0, _) if selection.bundle.revision() >= Revision::V5 => format!(
+                "No test failed, but the data do not settle {unsettled} of {}.",
+                counted(tests.len(), "test")
+            ),
             (_, 0, _) => format!(
                 "Not evidenced in {unsettled} of {}.",
                 counted(tests.len(), "test")
@@ -426,7 +439,7 @@ fn write_fairness_and_drift(page: &mut Html, selection: &Selection<'_>) {
     );
 }
 
-fn write_laws(page: &mut Html, selection: &Selection<'_>) {
+pub(super) fn write_laws(page: &mut Html, selection: &Selection<'_>) {
     let remarks = selection.bundle.unverified.remarks.iter();
     let laws: Vec<_> = remarks
         .filter(|remark| remark.topic == Topic::Law)
@@ -448,7 +461,8 @@ pub(super) fn write_how_to_check(page: &mut Html, selection: &Selection<'_>) {
     let scope = &selection.bundle.scope;
     let quoted = |text: &str| format!("'{}'", text.replace('\'', "'\\''"));
     let mut command = format!(
-        "candor-audit verify FILE --trust POLICY --tenant={}",
+        "candor-audit verify FILE --trust POLICY{} --tenant={}",
+        required_flag(bundle),
         quoted(&bundle.tenant)
     );
     // A report that ends early is no answer for somebody who states the whole period.
@@ -476,8 +490,19 @@ pub(super) fn write_how_to_check(page: &mut Html, selection: &Selection<'_>) {
     };
     let instruction = if bundle.has_case_file() {
         "Keep its case file beside it, with the same name and the ending <code>.cases</code>, and run:"
+    } else if bundle.revision() >= Revision::V5 {
+        "Open <code>candor-verify.html</code> in a browser, drop both files on it and require the \
+         receipt, or run:"
     } else {
         "Open <code>candor-verify.html</code> in a browser and drop both files on it, or run:"
+    };
+    let statements = if page.has_receipt {
+        "Parts marked &quot;Stated by the issuer&quot; are unchanged too, but rest on the issuer's word."
+    } else if bundle.revision() >= Revision::V5 {
+        "This file has no receipt, so that command refuses it: ask for a new report. Without \
+         <code>--require issued</code>, it checks only the records."
+    } else {
+        "Parts marked &quot;Not verified&quot; are the operator's own statements."
     };
     section(page, "How to check this file", |page| {
         page.line(format_args!(
@@ -488,8 +513,7 @@ Candor, the software that keeps the log.{source}</li>
 <li>{instruction}
 <p class=\"command\"><code>{}</code></p></li>
 </ol>
-<p>The answer &quot;proved&quot; means that {meaning}. Parts marked &quot;Not verified&quot; \
-are the operator's own statements.</p>",
+<p>The answer &quot;proved&quot; means that {meaning}. {statements}</p>",
             Text(&command)
         ));
         let falls_short = if is_current {

@@ -5,7 +5,7 @@ use candor_records::timeline::seconds;
 use candor_records::view::Revision;
 
 use super::words::{claim, counted, readable, reason, truncate};
-use crate::bundle::{Completeness, Topic};
+use crate::bundle::{Bundle, Completeness, Topic};
 use crate::cases::{Case, Selection};
 
 /// The characters of a reason that the first pages show.
@@ -48,8 +48,16 @@ pub(super) fn in_report(selection: &Selection<'_>) -> Vec<String> {
         .remarks
         .iter()
         .filter(|remark| remark.topic == Topic::Omission);
-    gaps.extend(omissions.map(|remark| format!("{} (Not verified.)", remark.text)));
+    gaps.extend(omissions.map(|remark| as_stated(bundle, &remark.text)));
     gaps
+}
+
+/// Marks a sentence that the entries do not prove.
+pub(super) fn as_stated(bundle: &Bundle, text: &str) -> String {
+    match bundle.issued {
+        Some(_) => format!("{text} (Stated by the issuer.)"),
+        None => format!("{text} (Not verified.)"),
+    }
 }
 
 /// Returns the gaps in the cases, each with its most frequent reason.

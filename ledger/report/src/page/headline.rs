@@ -54,6 +54,13 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, has_gaps: bool) 
         text.rotate_left(1);
     }
 
+    // Harm breaks no term, so it gives no colour. But a green page must not seem to deny it.
+    if let harmed @ 1.. = selection.figures.outcomes.harms.total
+        && selection.bundle.revision() >= Revision::V5
+    {
+        text.push(format!("Harm is recorded in {}.", counted(harmed, "case")));
+    }
+
     let lacks_evidence = if is_current {
         has_gaps
             || matches!(

@@ -5,9 +5,13 @@ use std::fmt::{self, Write as _};
 
 use candor_ledger::escape::escaped;
 use candor_records::mandate::Rating;
+use candor_records::view::Revision;
 
-/// Marks a part that rests on the producer's word.
+/// Marks a part that anybody could have written.
 pub(super) const NOT_VERIFIED: &str = "<b class=\"badge\">Not verified</b>";
+
+/// Marks a part that rests on the issuer's word, in a report whose receipt covers it.
+const STATED: &str = "<b class=\"badge\">Stated by the issuer</b>";
 
 /// A page that is being written.
 #[derive(Default)]
@@ -17,6 +21,8 @@ pub(super) struct Html {
     pub(super) is_plain: bool,
     /// Whether contents are exempt from that, and can be saved if they are not text.
     pub(super) has_full_contents: bool,
+    pub(super) has_receipt: bool,
+    pub(super) revision: Revision,
 }
 
 /// Displays untrusted text so that it is neither markup nor invisible. Backslashes stay, so text
@@ -27,6 +33,15 @@ pub(super) struct Text<'t>(pub(super) &'t str);
 pub(super) struct Badge(pub(super) Rating);
 
 impl Html {
+    /// Returns the mark of a part that the entries do not prove.
+    pub(super) fn stated(&self) -> &'static str {
+        if self.has_receipt {
+            STATED
+        } else {
+            NOT_VERIFIED
+        }
+    }
+
     /// Adds a line of trusted markup.
     pub(super) fn line(&mut self, markup: impl fmt::Display) {
         writeln!(self.markup, "{markup}").expect("invariant: writing to a string cannot fail");

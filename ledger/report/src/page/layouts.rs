@@ -6,7 +6,7 @@ use candor_records::view::Revision;
 use super::exceptions::{self, Violation};
 use super::html::Html;
 use super::transcript::TRANSCRIPT_STYLE;
-use super::{front, person, sections, timelines};
+use super::{front, overview, person, sections, timelines};
 use crate::bundle::{Bundle, DATA_END, DATA_START};
 use crate::cases::Selection;
 use crate::issuer::DAY;
@@ -27,6 +27,9 @@ const STYLE_2: &str = include_str!("style-2.css");
 /// The rules that layout 3 adds, whose first two pages have more on them.
 const STYLE_3: &str = include_str!("style-3.css");
 
+/// The rules of the first page of layout 5.
+const STYLE_5: &str = include_str!("style-5.css");
+
 /// Renders the page. `data` is its bundle as JSON.
 pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
     let bundle = selection.bundle;
@@ -35,6 +38,13 @@ pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
         .iter()
         .any(|case| case.contents.transcript.is_some());
     let mut page = start_page(&title(bundle), bundle.revision(), has_transcripts);
+    page.has_receipt = bundle.issued.is_some();
+    if bundle.revision() >= Revision::V5 && !page.has_receipt {
+        let notice = "This report has no receipt from the log. Anybody could have changed its title, \
+             and the parts marked \"Not verified\".";
+        page.text("p class=\"notice\"", notice);
+    }
+
     if bundle.revision() == Revision::V1 {
         write_layout_1(&mut page, selection);
     } else {
@@ -50,7 +60,10 @@ pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
 
 /// Writes a page up to its heading.
 pub(super) fn start_page(title: &str, revision: Revision, has_transcripts: bool) -> Html {
-    let mut page = Html::default();
+    let mut page = Html {
+        revision,
+        ..Html::default()
+    };
     if has_transcripts {
         page.line(HEAD.replace("base-uri", "img-src data:; base-uri"));
     } else {
@@ -65,6 +78,9 @@ pub(super) fn start_page(title: &str, revision: Revision, has_transcripts: bool)
     }
     if revision >= Revision::V3 {
         style.extend(STYLE_3.lines());
+    }
+    if revision >= Revision::V5 {
+        style.extend(STYLE_5.lines());
     }
     if has_transcripts {
         style.extend(TRANSCRIPT_STYLE.lines());
@@ -120,7 +136,11 @@ fn write_layout_2(page: &mut Html, selection: &Selection<'_>) {
         person::write(page, selection);
     } else {
         let violations = Violation::all(selection);
-        front::write(page, selection, &violations);
+        if page.revision >= Revision::V5 {
+            overview::write(page, selection, &violations);
+        } else {
+            front::write(page, selection, &violations);
+        }
         exceptions::write(page, selection, &violations);
     }
 

@@ -16,6 +16,7 @@ pub(super) fn all(selection: &Selection<'_>) -> Vec<Remark> {
         return tests;
     }
 
+    let is_layout_5 = bundle.revision() >= Revision::V5;
     for (model, entries) in &selection.lifecycles {
         let scope = &bundle.scope;
         let is_selected = scope.model.iter().all(|name| *name == model.name)
@@ -28,9 +29,17 @@ pub(super) fn all(selection: &Selection<'_>) -> Vec<Remark> {
         }
 
         for step in entries.iter().filter_map(|entry| Step::of(entry)) {
-            let is_failure = step.action == Action::Raise && step.kind == Kind::Fairness;
-            let is_listed = tests.iter().any(|test| test.finding == step.finding);
-            if !is_failure || is_listed || !is_in_period(&step, selection) {
+            let topic = match step.kind {
+                Kind::Fairness => Topic::Fairness,
+                Kind::Drift if is_layout_5 => Topic::Drift,
+                _ => continue,
+            };
+
+            // From layout 5 on, a later pass does not take the place of a recorded failure.
+            let is_listed = tests.iter().any(|test| {
+                test.finding == step.finding && (!is_layout_5 || test.is_met == Some(false))
+            });
+            if step.action != Action::Raise || is_listed || !is_in_period(&step, selection) {
                 continue;
             }
 
@@ -38,7 +47,7 @@ pub(super) fn all(selection: &Selection<'_>) -> Vec<Remark> {
             let version = bundle.display_name(&model.version);
             let result = format!("{name} {version}: {}", step.summary.unwrap_or_default());
             let mut test = Remark::new(
-                Topic::Fairness,
+                topic,
                 format!("{name}, version {version}"),
                 result,
                 Some(false),

@@ -8,9 +8,9 @@ use candor_records::timeline::describe_content_under;
 use candor_records::view::{Record, Revision, value_text};
 
 use super::exceptions::{Violation, describe_findings};
-use super::html::{Html, NOT_VERIFIED};
+use super::html::Html;
 use super::words::{claim, counted, day, readable, without_digests};
-use super::{front, gaps, timelines};
+use super::{front, gaps, overview, timelines};
 use crate::bundle::Bundle;
 use crate::cases::{Case, Selection};
 
@@ -19,7 +19,9 @@ const REASONS: [&str; 4] = ["explanation", "reason", "reasons", "rationale"];
 
 pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
     page.line("<div class=\"front\">");
-    front::write_issuer(page, selection);
+    if page.revision < Revision::V5 {
+        front::write_issuer(page, selection);
+    }
     for case in selection.cases.iter().take(selection.detailed_max()) {
         page.line("<article>");
         write_decision(page, selection, case);
@@ -34,6 +36,9 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
         counted(selection.cases.len(), "case")
     );
     page.text("p", &about);
+    if page.revision >= Revision::V5 {
+        overview::write_origin(page, selection);
+    }
     for gap in gaps::in_report(selection) {
         page.text("p class=\"notice\"", &gap);
     }
@@ -121,7 +126,7 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
         if are_proved {
             page.text("h3", heading);
         } else {
-            page.line(format_args!("<h3>{heading} {NOT_VERIFIED}</h3>"));
+            page.line(format_args!("<h3>{heading} {}</h3>", page.stated()));
         }
         timelines::write_contents(page, &inputs);
     }

@@ -10,7 +10,7 @@ use candor_records::timeline::{Capture, capture, seconds};
 use candor_records::view::{Revision, value_text};
 
 use super::exceptions::note_further_cases;
-use super::html::{Badge, Html, NOT_VERIFIED, Text, cell};
+use super::html::{Badge, Html, Text, cell};
 use crate::bundle::{Bundle, Completeness, Gap, Table};
 use crate::cases::{Case, Selection};
 use crate::caveats;
@@ -48,6 +48,12 @@ pub(crate) fn limits(selection: &Selection<'_>) -> Vec<String> {
         seconds(selection.as_of)
     );
     let proves_contents = selection.bundle.revision() >= Revision::V4;
+    let has_receipt = selection.bundle.issued.is_some();
+    let has_stated_sections = !unverified.tables.is_empty()
+        || !unverified.laws.is_empty()
+        || unverified.issuer.is_some()
+        || unverified.tokens.is_some()
+        || (!unverified.remarks.is_empty() && !is_layout_1(selection));
 
     // Each limit follows the condition under which it applies.
     let limits = [
@@ -75,16 +81,13 @@ pub(crate) fn limits(selection: &Selection<'_>) -> Vec<String> {
                 && (!unverified.contents.is_empty() || !unverified.transcripts.is_empty()),
             "the contents, such as prompts and explanations, which the console decrypted",
         ),
+        (has_receipt, caveats::STATEMENTS_TRUE),
         (
-            proves_contents && selection.content_counts().unproved > 0,
+            !has_receipt && proves_contents && selection.content_counts().unproved > 0,
             caveats::UNPROVED_TEXTS,
         ),
         (
-            !unverified.tables.is_empty()
-                || !unverified.laws.is_empty()
-                || unverified.issuer.is_some()
-                || unverified.tokens.is_some()
-                || (!unverified.remarks.is_empty() && !is_layout_1(selection)),
+            !has_receipt && has_stated_sections,
             "the sections marked \"Not verified\", which the console computed with its queries",
         ),
         (
@@ -328,7 +331,8 @@ pub(super) fn write_annexes(page: &mut Html, bundle: &Bundle) {
         }
 
         page.line(format_args!(
-            "<section class=\"{class}\">\n<h2>{title} {NOT_VERIFIED}</h2>"
+            "<section class=\"{class}\">\n<h2>{title} {}</h2>",
+            page.stated()
         ));
         page.text("p class=\"quiet\"", remark);
         let is_folded = bundle.revision() != Revision::V1 && class == "unverified";
@@ -352,8 +356,9 @@ pub(super) fn write_tokens(page: &mut Html, bundle: &Bundle) {
 
 fn write_annex_table(page: &mut Html, table: &Table) {
     page.line(format_args!(
-        "<h3>{} {NOT_VERIFIED}</h3>",
-        Text(&table.title)
+        "<h3>{} {}</h3>",
+        Text(&table.title),
+        page.stated()
     ));
     if !table.remark.is_empty() {
         page.text("p class=\"quiet\"", &table.remark);
@@ -366,17 +371,27 @@ fn write_annex_table(page: &mut Html, table: &Table) {
     page.table(&table.title, &table.columns, rows);
 }
 
+/// A page names this flag even if it has no receipt, since whoever removes one renders the page again.
+pub(super) fn required_flag(bundle: &Bundle) -> &'static str {
+    if bundle.revision() >= Revision::V5 {
+        " --require issued"
+    } else {
+        ""
+    }
+}
+
 pub(super) fn write_verification(page: &mut Html, selection: &Selection<'_>, id: &str) {
     let completeness = if selection.adds_up() && selection.bundle.revision() < Revision::V4 {
         "the list of cases is complete, and that "
     } else {
         ""
     };
+    let required = required_flag(selection.bundle);
     page.line(format_args!(
         "<section>\n<h2>Verify this report</h2>
 <p>Anyone can write a page like this one, so reading it proves nothing. Get the ledger's trust \
 policy and a verifier from a source that you trust. Then drop this file on \
-<code>candor-verify.html</code>, or run <code>candor-audit verify FILE --trust POLICY</code>. \
+<code>candor-verify.html</code>, or run <code>candor-audit verify FILE --trust POLICY{required}</code>. \
 Use the file as you received it: a printout or a copy saved by a browser cannot be verified.</p>
 <p>The verdict &quot;proved&quot; means that {completeness}this page \
 follows from ledger entries that nobody has changed. It does not cover:</p>\n<ul>",

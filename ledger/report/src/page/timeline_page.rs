@@ -106,6 +106,11 @@ impl TimelinePage {
         }
     }
 
+    /// Returns whether a page shows anything beside its evidence.
+    pub(crate) fn has_statements(page: &str) -> bool {
+        Self::parse(page).is_some_and(|data| !data.remarks.is_empty() || !data.related.is_empty())
+    }
+
     fn parse(page: &str) -> Option<Self> {
         let (_, rest) = page.split_once(DATA_START)?;
         let (json, _) = rest.split_once(DATA_END)?;

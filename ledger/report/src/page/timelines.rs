@@ -11,7 +11,7 @@ use candor_records::timeline::{Step, Timeline, describe_content_under, missing_c
 use candor_records::transcript::{Captions, Transcript};
 use candor_records::view::Revision;
 
-use super::html::{Badge, Html, NOT_VERIFIED, Text, cell};
+use super::html::{Badge, Html, Text, cell};
 use super::transcript::{TranscriptView, download_attributes};
 use super::words::without_digests;
 use crate::bundle::Content;
@@ -156,17 +156,24 @@ pub(super) fn write_conversation(
         Some(&*own.find(|content| content.role == role)?.value.0)
     };
     if revision < Revision::V4 {
-        page.line(format_args!("<h3>Conversation {NOT_VERIFIED}</h3>"));
+        page.line(format_args!("<h3>Conversation {}</h3>", page.stated()));
         return write_transcript(page, transcript, entries, raw, NOT_IN_FILE);
     }
 
     page.text("h3", "Conversation");
     let mut blocks = transcript.turns.iter().flat_map(|turn| &turn.blocks);
     if blocks.any(|block| block.is_unproved) {
-        let notice = "The parts marked \"Not verified\" are the sender's word. Their proof needs \
+        let mark = if page.has_receipt {
+            "Stated by the issuer"
+        } else {
+            "Not verified"
+        };
+        let notice = format!(
+            "The parts marked \"{mark}\" are the sender's word. Their proof needs \
              the whole stored request or response, which can have a system prompt or another \
-             person's words.";
-        page.text("p class=\"quiet\"", notice);
+             person's words."
+        );
+        page.text("p class=\"quiet\"", &notice);
     }
     let unlinked =
         "Only the first raw requests and responses have links. The file has all of them.";
@@ -187,7 +194,13 @@ fn write_transcript<'c>(
             raw(Seq(entry), role)?,
         ))
     };
-    TranscriptView::new(transcript, Captions::new(entries), str::to_owned, &link).write(page);
+    TranscriptView::new(
+        transcript,
+        Captions::under(page.revision, entries),
+        str::to_owned,
+        &link,
+    )
+    .write(page);
 
     let is_attached = |(entry, roles): (&u64, &BTreeSet<String>)| {
         roles.iter().all(|role| raw(Seq(*entry), role).is_some())
@@ -282,7 +295,8 @@ fn write_step(page: &mut Html, step: &Step, contents: &[&Content], revision: Rev
             page.line("<div><p>Contents</p>");
         } else {
             page.line(format_args!(
-                "<div class=\"unverified\"><p>Contents {NOT_VERIFIED}</p>"
+                "<div class=\"unverified\"><p>Contents {}</p>",
+                page.stated()
             ));
         }
         let describe = |content: &&Content| {

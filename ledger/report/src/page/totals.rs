@@ -2,7 +2,7 @@
 
 use candor_ledger::time::Micros;
 
-use super::html::{Html, NOT_VERIFIED, cell};
+use super::html::{Html, cell};
 use super::words::{ITEMS_MAX, counted, day, number};
 use crate::cases::Selection;
 use crate::strays::{EventTotals, StrayGroup};
@@ -121,7 +121,7 @@ pub(super) fn write_table(page: &mut Html, selection: &Selection<'_>) {
     });
 
     let title = "Events that are unlabelled, rejected or nearly match";
-    page.line(format_args!("<h3>{title} {NOT_VERIFIED}</h3>"));
+    page.line(format_args!("<h3>{title} {}</h3>", page.stated()));
     page.table(title, &["Events", "Cause", "What was done"], rows);
 }
 

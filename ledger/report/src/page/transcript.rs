@@ -8,7 +8,7 @@ use candor_records::transcript::{
     Block, Captions, Part, Speaker, Tool, Transcript, Turn, excerpt, image_type, role, visible,
 };
 
-use super::html::{Html, NOT_VERIFIED};
+use super::html::Html;
 
 /// The CSS for a transcript. The page must define the colours `--line` and `--quiet`.
 pub const TRANSCRIPT_STYLE: &str = include_str!("transcript.css");
@@ -118,7 +118,7 @@ impl<'v> TranscriptView<'v> {
                 self.write_part(page, &block.part);
             }
             if first.is_unproved {
-                page.line(format_args!("<p>{NOT_VERIFIED}</p>"));
+                page.line(format_args!("<p>{}</p>", page.stated()));
             }
         };
 
@@ -132,7 +132,11 @@ impl<'v> TranscriptView<'v> {
                 let previews: Vec<_> = blocks.iter().map(|block| preview(&block.part)).collect();
                 let mut heading = first.heading();
                 if first.is_unproved {
-                    heading.push_str(" (not verified)");
+                    heading.push_str(if page.has_receipt {
+                        " (stated by the issuer)"
+                    } else {
+                        " (not verified)"
+                    });
                 }
                 return write_folded(page, &heading, &previews.join(", "), write_parts);
             }

@@ -9,7 +9,9 @@ use candor_ledger::evidence::{Claim, Evidence};
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{By, Coverage, IndexReport, Name};
 use candor_ledger::verify::{Outcome, Report, Verdict, quoted};
+use candor_records::lineage::is_turn;
 use candor_records::timeline::{Timeline, seconds};
+use candor_records::view::Record;
 
 use super::age::Age;
 use super::layout::{cut, join_first};
@@ -70,7 +72,11 @@ pub fn of_evidence(
 
     let age = Age::of_checkpoint(&report.notes, outside);
     let mut summary = Summary::new(question, answer, age, Basis::from_report(report, outside));
-    summary.unstated = stated.warning(&report.tenant);
+    let is_chat = entries
+        .iter()
+        .filter_map(|entry| Record::of(entry))
+        .any(is_turn);
+    summary.unstated = stated.warning_for(&report.tenant, is_chat);
     summary.endings.extend(ending);
     if is_extract && report.outcome == Outcome::Proved {
         summary.warnings.insert(
@@ -173,19 +179,29 @@ pub fn of_report(verified: &Verification, stated: &StatedQuestion) -> Summary {
     let outside = &verified.outside;
     let question = report_question(verified, stated);
     let age = Age::new(verified.as_of, &report.notes, outside);
+    let on_file = answer_on_report(verified);
+    let on_cases = answer_on_cases(verified);
     let mut summary = Summary::new(
         question,
-        report_answer(verified),
+        format!("{on_file}. {on_cases}"),
         age,
         Basis::from_report(report, outside),
     )
     .with_contents(verified.contents.clone());
-    summary.unstated = stated.warning(&report.tenant);
+    summary.halves = Some((on_file, on_cases));
+    summary.lacks_receipt = verified.issued.is_none() && report.outcome == Outcome::Proved;
+    summary.unstated = stated.warning_for(&report.tenant, verified.has_keyed_scope);
     if report.outcome == Outcome::PolicyNotMet
         && report.tests.tamper_evident.verdict == Verdict::Proved
     {
-        summary.no_answer =
-            "Only in part: the file is genuine, but it does not answer the whole question";
+        summary.no_answer = match verified.issued {
+            Some(_) => {
+                "Only in part: the file is genuine, but it does not answer the whole question"
+            }
+            None => {
+                "Only in part: its records are genuine, but without a receipt anybody could have changed the rest"
+            }
+        };
     }
 
     // The answer already has the counts with which this warning ends.
@@ -221,8 +237,13 @@ pub fn of_report(verified: &Verification, stated: &StatedQuestion) -> Summary {
     for limit in &verified.not_proved {
         summary.limit(limit);
     }
-    let persons = verified.coverage.as_ref().map(Coverage::summary);
-    summary.covers = persons.or_else(|| verified.events.as_ref().map(describe_events));
+    summary.covers = match (&verified.coverage, &verified.events) {
+        _ if verified.nameless_scope.is_some() => None,
+        (Some(coverage), _) => Some(coverage.summary()),
+        (None, Some(totals)) if verified.issued.is_some() => Some(describe_events(totals)),
+        (None, Some(totals)) => Some(describe_proved_events(totals)),
+        (None, None) => None,
+    };
     add_own_replay(&mut summary, report);
     summary
 }
@@ -230,7 +251,8 @@ pub fn of_report(verified: &Verification, stated: &StatedQuestion) -> Summary {
 /// Returns the strongest question that the recipient's policy and the report's date allow.
 fn report_question(verified: &Verification, stated: &StatedQuestion) -> String {
     let report = &verified.report;
-    let about = stated.describe(&escaped(&report.subject).to_string(), &report.tenant);
+    let scope = verified.nameless_scope.as_ref().unwrap_or(&report.subject);
+    let about = stated.describe(&escaped(scope).to_string(), &report.tenant);
     let quality = match verified.unproved_list {
         Some(caveats::SENDERS_LIST) => "genuine extract of a",
         Some(_) if verified.partial_cases > 0 => "genuine extract of a",
@@ -249,8 +271,15 @@ fn report_question(verified: &Verification, stated: &StatedQuestion) -> String {
     }
 }
 
-fn report_answer(verified: &Verification) -> String {
-    let mut lead = "Yes".to_owned();
+fn answer_on_report(verified: &Verification) -> String {
+    let mut lead = match &verified.issued {
+        Some(entry) => format!(
+            "Yes, unchanged since {} issued it at {}",
+            quoted(&entry.actor),
+            seconds(entry.time)
+        ),
+        None => "Yes, as to its records".to_owned(),
+    };
     if verified.ends_early {
         lead.push_str(", but its period had not ended");
     }
@@ -270,13 +299,32 @@ fn report_answer(verified: &Verification) -> String {
         (None, _) => format!("There are exactly {cases}"),
     };
     let so_far = if verified.ends_early { " so far" } else { "" };
+    format!("{lead}. {count}{so_far}")
+}
+
+fn answer_on_cases(verified: &Verification) -> String {
+    let so_far = if verified.ends_early { " so far" } else { "" };
     let rules = if verified.outdated.is_some() {
         " by today's rules"
     } else {
         ""
     };
     let governed = verified.governed.as_deref().unwrap_or_default();
-    format!("{lead}. {count}{so_far}. Governed{so_far}{rules}? {governed}")
+    // The list of approvers and the count of other events are stated, and both bear on the answer.
+    let proviso = match verified.issued {
+        Some(_) => "",
+        None => ", if what the file states is unchanged",
+    };
+    format!("Governed{so_far}{rules}? {governed}{proviso}")
+}
+
+/// States only those counts of a period's events that nobody can have changed.
+fn describe_proved_events(totals: &EventTotals) -> String {
+    let here = format!("This report has {}", page::count(totals.here, "event"));
+    match totals.proved {
+        Some(proved) => format!("{here}, and {proved} have a date in the period"),
+        None => here,
+    }
 }
 
 /// States how a period's events add up, and which of the counts are proved.

@@ -49,8 +49,10 @@ pub(super) fn brief(text: &str) -> String {
     cut(&brief, ITEM_CHARS_MAX)
 }
 
-/// Cuts a text after `chars_max` characters, and marks the cut.
+/// Cuts a text after `chars_max` characters, and marks the cut. Runs of spaces become one, so that
+/// recorded text cannot pad itself into the columns of a verdict.
 pub(super) fn cut(text: &str, chars_max: usize) -> String {
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     let prefix: String = text.chars().take(chars_max).collect();
     let mark = if prefix.len() < text.len() { ".." } else { "" };
     prefix + mark

@@ -39,6 +39,17 @@ impl StatedQuestion {
         format!("{about}{tenant}{}", until.unwrap_or_default())
     }
 
+    /// Like [`Self::warning`]. A recipient has no tenant key, so no flag lets them state a keyed
+    /// subject by the name that they know.
+    pub(super) fn warning_for(&self, tenant: &str, is_keyed: bool) -> Option<String> {
+        if is_keyed && self.about.is_none() {
+            return Some(
+                "the file chose the question: check that it is the one that you asked".to_owned(),
+            );
+        }
+        self.warning(tenant)
+    }
+
     /// Returns a warning if a file of this tenant chose a part of the question.
     pub fn warning(&self, tenant: &str) -> Option<String> {
         let lacks_tenant = self.tenant.is_none() && !tenant.is_empty();

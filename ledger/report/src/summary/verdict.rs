@@ -12,10 +12,12 @@ use super::age::Age;
 use super::layout::{ITEM_CHARS_MAX, brief, cut, pack};
 use super::limits::{Weight, shorten};
 use super::vouching;
+use crate::caveats::NO_RECEIPT;
 use crate::contents::ShownContents;
 use crate::ending::Ending;
 
-/// The greatest number of lines in a summary, with the outcome.
+/// The greatest number of lines in a summary, with the outcome. A report has one more on its cases,
+/// and a page without a receipt one more that says so.
 pub const LINES_MAX: usize = 8;
 
 /// The lines of every success: question, answer, who vouches, age and outcome.
@@ -57,6 +59,10 @@ pub struct Summary {
     pub unstated: Option<String>,
     /// The answer. It is shown only if the outcome is "proved".
     pub answer: String,
+    /// For a report, the two halves of `answer`: on the file, and on whether its cases kept the rules.
+    pub(super) halves: Option<(String, String)>,
+    /// Whether anybody could have changed some of what the file shows.
+    pub(super) lacks_receipt: bool,
     /// How the file's cases or models ended.
     pub(super) endings: Vec<Ending>,
     /// The clause on those endings that follows the answer.
@@ -125,8 +131,18 @@ impl Summary {
             answer,
             no_answer: match basis.outcome {
                 Outcome::Tampered => "None: this contradicts what was signed. Do not rely on it",
+                _ if basis
+                    .findings
+                    .iter()
+                    .any(|finding| finding.code == "quorum-not-met") =>
+                {
+                    "None under this policy. If the ledger was restored or has moved to other \
+                     machines, ask its operator for the new policy"
+                }
                 _ => "None that you can rely on",
             },
+            halves: None,
+            lacks_receipt: basis.caveats.iter().any(|caveat| caveat == NO_RECEIPT),
             endings: Vec::new(),
             ending: None,
             contents: ShownContents::default(),
@@ -200,7 +216,7 @@ impl Summary {
             return lines;
         }
 
-        let warnings = self.all_warnings();
+        let warnings = self.other_warnings();
         let label = if warnings.is_empty() {
             "note"
         } else {
@@ -216,12 +232,14 @@ impl Summary {
         let remarks = pack(&self.remarks(), OWN_LINES_MAX.min(shared - 1));
         let room = OWN_LINES_MAX.min(shared - remarks.0.len());
 
-        let mut answer = self.full_answer();
+        let mut answer = self.answer_on_file();
         if self.contents.counts.has_texts() {
             answer = format!("{answer} (see {details})");
         }
 
-        let mut lines = vec![question, ("answer", answer)];
+        let mut lines = Vec::from_iter(self.leading_line());
+        lines.extend([question, ("answer", answer)]);
+        lines.extend(self.line_on_cases());
         if let Some(covers) = &self.covers {
             lines.push(("covers", brief(covers)));
         }
@@ -235,17 +253,46 @@ impl Summary {
     /// Returns the answer with its ending and the count of contents, or the text that replaces it.
     #[doc(hidden)]
     pub fn full_answer(&self) -> String {
+        match &self.halves {
+            Some((_, cases)) if self.outcome == Outcome::Proved => {
+                format!("{}. {}", self.answer_on_file(), brief(cases))
+            }
+            _ => self.answer_on_file(),
+        }
+    }
+
+    /// Returns the warning that precedes everything else, if there is one.
+    #[doc(hidden)]
+    pub fn leading_line(&self) -> Option<Line> {
+        self.lacks_receipt
+            .then(|| ("no receipt", NO_RECEIPT.to_owned()))
+    }
+
+    /// Says whether a report's cases kept the rules, which a genuine file need not show.
+    #[doc(hidden)]
+    pub fn line_on_cases(&self) -> Option<Line> {
+        let (_, cases) = self.halves.as_ref()?;
+        let text = format!(
+            "{}. This is about the cases, and does not change the outcome",
+            brief(cases)
+        );
+        Some(("rules kept", text))
+    }
+
+    /// Like [`Self::full_answer`], without [`Self::line_on_cases`].
+    #[doc(hidden)]
+    pub fn answer_on_file(&self) -> String {
         if self.outcome != Outcome::Proved {
             return self.no_answer.to_owned();
         }
 
         // Each part is cut by itself, so that a long name cannot push the ending out.
-        let mut answer = brief(&self.answer);
+        let mut answer = brief(self.halves.as_ref().map_or(&self.answer, |(file, _)| file));
         if let Some(ending) = &self.ending {
             answer = format!("{answer}; {}", brief(ending));
         }
 
-        match self.contents.counts.describe() {
+        match self.contents.counts.describe(self.contents.is_issued) {
             Some(contents) => format!("{answer}. {contents}"),
             None => answer,
         }
@@ -284,6 +331,11 @@ impl Summary {
 
     /// Returns the warnings, including that about the question.
     pub fn all_warnings(&self) -> Vec<String> {
+        let leading = self.leading_line().map(|(_, warning)| warning);
+        leading.into_iter().chain(self.other_warnings()).collect()
+    }
+
+    fn other_warnings(&self) -> Vec<String> {
         self.unstated
             .iter()
             .chain(&self.warnings)
@@ -300,7 +352,7 @@ impl Summary {
     }
 
     fn remarks(&self) -> Vec<String> {
-        [self.all_warnings(), self.notes.clone()].concat()
+        [self.other_warnings(), self.notes.clone()].concat()
     }
 }
 
@@ -340,7 +392,8 @@ fn causes(findings: &[Finding]) -> Vec<String> {
 
 fn warnings(basis: &Basis<'_>) -> Vec<String> {
     let mut warnings = basis.outside.clock_warnings.clone();
-    if basis.notes.iter().any(|note| note.one_machine) {
+    let is_witnessed = basis.outside.witnessed >= Some(basis.outside.needed);
+    if !is_witnessed && basis.notes.iter().any(|note| note.one_machine) {
         warnings.push("under your policy, one compromised machine could have made this".to_owned());
     }
     if let Some(early) = basis.notes.iter().find_map(|note| note.early.first()) {

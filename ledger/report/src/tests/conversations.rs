@@ -324,7 +324,8 @@ fn answer(turn: usize, text: &str, echo: &str) -> (&'static str, String) {
         ]),
         2 => (
             JSON,
-            json!({"choices": [{"message": message}], "debug": echo}).to_string(),
+            json!({"choices": [{"message": message}], "debug": echo, "sources": [STRANGERS_WORDS]})
+                .to_string(),
         ),
         _ => stream(&[message]),
     }

@@ -2,8 +2,9 @@
 //! report has nothing that it withholds.
 
 use candor_ledger::anchoring::AuditOptions;
-use candor_ledger::contents::DisclosedRecord;
-use candor_ledger::contents::cipher::ValueKey;
+use candor_ledger::contents::cipher::{ValueKey, commitment};
+use candor_ledger::contents::{Contents, DisclosedRecord};
+use candor_ledger::entry::Body;
 use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::ids::Seq;
 use candor_ledger::verify::{ExpectedEvidence, Outcome};
@@ -85,6 +86,24 @@ fn check_all(chat: &Conversation, records: &[DisclosedRecord], hidden: &[Seq]) -
     verdicts
 }
 
+#[test]
+fn a_key_that_opens_a_content_is_refused_if_the_record_commits_to_another() {
+    let (chat, _) = conversations().next().unwrap();
+    let record = &chat.records[..1];
+    for (key, is_opened) in [(record[0].key, true), ([1; 32], false)] {
+        let mut entry = chat.entries()[0].clone();
+        let Body::RecordAdd(add) = &mut entry.body else {
+            panic!("{entry:?}");
+        };
+        let digits = commitment(&key, TENANT)
+            .map(|byte| format!("{byte:02x}"))
+            .concat();
+        add.record
+            .insert("candor_commitment".to_owned(), digits.into());
+        assert_eq!(Contents::open(record, |_| Some(&entry)).is_ok(), is_opened);
+    }
+}
+
 /// Returns the texts of a proved file that are among those which were said.
 fn said(chat: &Conversation, verdict: &Summary) -> Vec<String> {
     assert_eq!(
@@ -96,6 +115,8 @@ fn said(chat: &Conversation, verdict: &Summary) -> Vec<String> {
     );
     let texts = verdict.contents().unwrap().texts.iter();
     texts
+        // A proved request quotes the answer before it, if that is only stated.
+        .filter(|text| !text.label.ends_with("as quoted in the request"))
         .map(|text| text.text.clone())
         .filter(|text| chat.said.contains(text))
         .collect()
