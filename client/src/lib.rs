@@ -79,6 +79,7 @@ mod error;
 pub mod find;
 mod follower;
 mod index;
+mod issue;
 mod local;
 pub mod operator;
 #[doc(hidden)]

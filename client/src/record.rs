@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use candor_ledger::canonical::Object;
-use candor_ledger::entry::tenant::{KEY_FIELD, PERSONS_FIELD};
+use candor_ledger::contents::cipher;
+use candor_ledger::entry::RECORD_LEN_MAX;
+use candor_ledger::entry::tenant::{COMMITMENT_FIELD, KEY_FIELD, PERSONS_FIELD};
 use candor_ledger::entry::{Body, Content, Entry};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::time::Micros;
@@ -435,6 +437,7 @@ impl Client {
     /// Returns a record's fields as the ledger will store them: without erasable fields, with
     /// pseudonyms, and with keyed hashes of its contents and the key's id if the client has a tenant
     /// key. It goes by the register as last fetched; [`Client::is_recorded_in`] does not depend on that.
+    /// A record with contents also gets `candor_commitment`, which is new each time, and is left out here.
     pub fn ledger_fields(&self, record: &NewRecord) -> Object {
         self.stored_form(record).fields().clone()
     }
@@ -466,20 +469,27 @@ impl Client {
             return Err(FieldError::new("record", problem));
         }
 
+        let mut fields = self.fields_under(record, form, state);
         let mut contents = applied.contents.clone();
         if !contents.is_empty() {
             let key = self.inner.writing_key(state, &form.needs);
-            self.encrypt(&mut contents, packed, key)?;
+            let commitment = self.encrypt(&mut contents, packed, key)?;
+            fields.insert(COMMITMENT_FIELD.to_owned(), hex::encode(commitment).into());
+        }
+
+        // The limit is the caller's to use up, so a record that fills it goes without a commitment.
+        let mut text = fields.to_text();
+        if text.len() > RECORD_LEN_MAX && fields.remove(COMMITMENT_FIELD).is_some() {
+            text = fields.to_text();
         }
 
         let record = NewRecord {
             subject: normalize_subject(&record.subject),
             kind: record.kind.clone(),
             schema: record.schema.clone(),
-            record: self.fields_under(record, form, state),
+            record: fields,
             contents,
         };
-        let text = record.record.to_text();
         #[cfg(feature = "schemas")]
         schema::check(&record, &text)?;
 
@@ -492,13 +502,14 @@ impl Client {
         })
     }
 
-    /// Encrypts contents with a new key, which is stored as one more content.
+    /// Encrypts contents with a new key, which is stored as one more content. Returns the
+    /// commitment to that key.
     fn encrypt(
         &self,
         contents: &mut Vec<NewContent>,
         packed: &PackedContents,
         tenant_key: Option<&TenantKey>,
-    ) -> Result<(), FieldError> {
+    ) -> Result<[u8; 32], FieldError> {
         for content in contents.iter_mut() {
             if let Some((_, piece)) = packed.get(&content.role) {
                 content.value = piece.clone();
@@ -538,7 +549,11 @@ impl Client {
             media_type,
             value,
         });
-        Ok(())
+
+        let root = key
+            .disclosable_secret(None)
+            .expect("invariant: a new key has its secret");
+        Ok(cipher::commitment(&root, &inner.tenant))
     }
 
     /// Adds a record exactly as it is.

@@ -28,7 +28,9 @@ use crate::error::Error;
 
 mod activity;
 mod consistency;
+mod earliest;
 mod records;
+mod rounds;
 mod tlog_proof;
 
 pub use records::{StoredHead, StoredTimestamp};
@@ -43,13 +45,16 @@ const TIMESTAMP_ROUNDS_MAX: u64 = 8;
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct AnchorOptions {
-    /// How long to wait for witnesses to cover the entries. By default the client attaches what
-    /// exists.
+    /// How long to wait for witnesses to cover the entries. By default the client has them asked
+    /// once, and attaches what exists then.
     pub wait: Option<Duration>,
     /// Whether waiting also needs a checker, if the client's trust policy has one.
     pub checker: bool,
     /// The trees of checkpoints that the recipient saved. The file proves that it extends them.
     pub since: Vec<Head>,
+    /// Gets the warning that a party did not answer, which is otherwise logged.
+    #[doc(hidden)]
+    pub on_warning: Option<fn(&str)>,
 }
 
 /// Proofs about one checkpoint.
@@ -87,8 +92,9 @@ impl AnchorOptions {
 }
 
 impl Client {
-    /// Adds the newest witnessed heads to evidence, and the earliest time stamps that cover its
-    /// first and its last event. If the ledger has neither, the file stays of version 1.
+    /// Adds the newest witnessed heads to evidence, and the earliest heads and time stamps that cover
+    /// its first and its last event. The anchor is asked for those that are missing. If the ledger
+    /// has none, the file stays of version 1.
     ///
     /// # Errors
     /// [`Error::NotWitnessed`] if [`AnchorOptions::wait`] runs out, and [`Error::Unproven`] if the
@@ -117,8 +123,10 @@ impl Client {
         });
         let events = event_range(&evidence);
         let last = rotated.fold(*events.end(), Seq::max);
-        let mut proofs = self.witnessed_heads(newest, last, options).await?.proofs;
-        proofs.timestamps = self.timestamps(newest, &events).await?;
+        let mut proofs = self
+            .heads_and_timestamps(newest, &events, last, options)
+            .await?
+            .proofs;
 
         let mut others = options.since.clone();
         let genesis = self.policy().genesis(&newest.origin);
@@ -174,14 +182,39 @@ impl Client {
         };
         let seals = trees().filter_map(|tree| tree.size.last());
         let last = seals.fold(*entries.end(), Seq::max);
-        let mut anchors = self.witnessed_heads(checkpoint, last, options).await?;
-        anchors.proofs.timestamps = self.timestamps(checkpoint, &entries).await?;
+        let mut anchors = self
+            .heads_and_timestamps(checkpoint, &entries, last, options)
+            .await?;
 
         let mut others = options.since.clone();
         if !anchors.proofs.is_empty() || !others.is_empty() {
             others.extend(trees());
         }
         anchors.proofs.links = self.links(checkpoint, &others).await?;
+        Ok(anchors)
+    }
+
+    /// Returns the proofs that date `entries`, and the newest heads, which should cover `last`.
+    async fn heads_and_timestamps(
+        &self,
+        checkpoint: &Head,
+        entries: &RangeInclusive<Seq>,
+        last: Seq,
+        options: &AnchorOptions,
+    ) -> Result<Anchors, Error> {
+        // A witness that answers within the caller's wait is worth no warning.
+        if options.wait.is_none() {
+            self.request_or_warn(last, options).await?;
+        }
+        let mut anchors = self.witnessed_heads(checkpoint, last, options).await?;
+        if options.wait.is_some() {
+            self.request_or_warn(last, options).await?;
+        }
+
+        let ends = [*entries.start(), *entries.end()];
+        self.add_earliest_heads(&mut anchors.proofs, checkpoint, &ends)
+            .await?;
+        anchors.proofs.timestamps = self.timestamps(checkpoint, entries).await?;
         Ok(anchors)
     }
 
@@ -214,6 +247,7 @@ impl Client {
                     waited: wait,
                 });
             }
+            self.request_round(last, true).await;
             tokio::time::sleep(POLL_INTERVAL).await;
         };
 
@@ -244,14 +278,7 @@ impl Client {
                     .last()
                     .is_some_and(|oldest| !oldest.head.size.covers(last));
 
-            // The heads come newest first, so one is needed only if it adds a signer.
-            let mut signers = BTreeSet::new();
-            heads.retain(|stored| {
-                let before = signers.len();
-                let lines = stored.note.signatures.iter();
-                signers.extend(lines.map(|line| (line.name.clone(), line.key_id)));
-                signers.len() > before
-            });
+            keep_new_signers(&mut heads);
             heads.truncate(HEADS_MAX);
 
             let witnessed = witnessed_size(&heads, self.policy(), needs_checker);
@@ -355,6 +382,17 @@ impl Client {
         }
         Ok(links)
     }
+}
+
+/// Drops each head whose signers have all signed one before it in the list.
+fn keep_new_signers(heads: &mut Vec<StoredHead>) {
+    let mut signers = BTreeSet::new();
+    heads.retain(|stored| {
+        let before = signers.len();
+        let lines = stored.note.signatures.iter();
+        signers.extend(lines.map(|line| (line.name.clone(), line.key_id)));
+        signers.len() > before
+    });
 }
 
 /// Returns the number of entries that the policy's witnesses cover. If it lists none, any head

@@ -48,6 +48,16 @@ pub struct StoredTimestamp {
     pub recorded: Recorded,
 }
 
+impl StoredHead {
+    pub(super) fn read(recorded: &Recorded) -> Option<Self> {
+        let record = &record_with_kind(recorded, reserved::HEAD)?.record;
+        let note = Note::parse(&parse_base64(record.get("note")?.as_str()?)?).ok()?;
+        let head = Head::parse(&note.text).ok()?;
+        let time = recorded.entry.time;
+        Some(Self { head, note, time })
+    }
+}
+
 impl StoredTimestamp {
     /// Returns the names of the authorities whose tokens it holds.
     pub fn authorities(&self) -> impl Iterator<Item = &str> {
@@ -87,16 +97,8 @@ impl Client {
     /// See [`Error`].
     #[compiled_once]
     pub async fn stored_heads(&self, limit: usize) -> Result<Vec<StoredHead>, Error> {
-        let read = |recorded: &Recorded| {
-            let record = &record_with_kind(recorded, reserved::HEAD)?.record;
-            let note = Note::parse(&parse_base64(record.get("note")?.as_str()?)?).ok()?;
-            let head = Head::parse(&note.text).ok()?;
-            let time = recorded.entry.time;
-            Some(StoredHead { head, note, time })
-        };
-
         let records = self.reserved_records(&head_subject(), limit).await?;
-        Ok(records.iter().filter_map(read).collect())
+        Ok(records.iter().filter_map(StoredHead::read).collect())
     }
 
     /// Stores a checkpoint with its tokens, each with its authority's name. Needs the right

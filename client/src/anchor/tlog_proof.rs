@@ -47,6 +47,7 @@ impl Client {
         let missing = || unproven(Unproven::Missing("an inclusion proof"));
         let sealed = recorded.sealed.as_ref().ok_or_else(missing)?;
         let tree = Head::of(sealed.checkpoint.checkpoint());
+        self.request_or_warn(seq, options).await?;
         let (head, note) = self.wait_for_covering_head(seq, options).await?;
 
         let onward = self

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
-use candor_ledger::entry::tenant::{self, KEY_FIELD};
+use candor_ledger::entry::tenant::{self, COMMITMENT_FIELD, KEY_FIELD};
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_macros::compiled_once;
 use candor_records::digests::Keyed;
@@ -263,6 +263,7 @@ impl Client {
         };
         let mut fields = add.record.clone();
         fields.remove(KEY_FIELD);
+        fields.remove(COMMITMENT_FIELD);
 
         let mut deduplicator = Deduplicator::new(self.clone());
         let known = HashSet::from([digest(&add.schema, fields)]);
@@ -323,6 +324,7 @@ impl Client {
                     Body::RecordAdd(mut record) if subjects.contains(&fetched.entry.subject) => {
                         keys.extend(key);
                         record.record.remove(KEY_FIELD);
+                        record.record.remove(COMMITMENT_FIELD);
                         known_digests.extend(source_digest(&record.record));
                         known_digests.insert(digest(&record.schema, record.record));
                     }

@@ -10,6 +10,7 @@ use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
+use candor_records::credentials;
 use candor_records::evidence_set::EvidenceSet;
 use candor_records::lineage::is_turn;
 use candor_records::schema::field;
@@ -180,6 +181,10 @@ impl Client {
         }
         if let Some(failure) = exported.failures.into_iter().next() {
             return Err(failure);
+        }
+
+        if let Some(warning) = credentials::warning(&exported.opened) {
+            tracing::warn!("{warning}");
         }
 
         let evidence = trail

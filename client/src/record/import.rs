@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::tenant::{self, KEY_FIELD, PERSONS_FIELD};
+use candor_ledger::entry::tenant::{self, COMMITMENT_FIELD, KEY_FIELD, PERSONS_FIELD};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
@@ -547,7 +547,7 @@ impl SeenRecord {
             position: 0,
             seq: Some(record.entry.seq),
             kind: record.body.kind.clone(),
-            fields: record.body.record.clone(),
+            fields: without_commitment(record.body.record.clone()),
             series: None,
             has_contents: !record.body.content.is_empty(),
             is_imported: retraction::is_imported(record),
@@ -591,6 +591,12 @@ fn group_key(record: &NewRecord) -> Group {
 
 fn is_follow_up(kind: &str) -> bool {
     FOLLOW_UPS.iter().any(|follow_up| follow_up.name() == kind)
+}
+
+/// The commitment differs each time that the same row is stored.
+fn without_commitment(mut fields: Object) -> Object {
+    fields.remove(COMMITMENT_FIELD);
+    fields
 }
 
 fn step_ids(fields: &Object) -> Option<[Option<&Value>; STEP_FIELDS.len()]> {

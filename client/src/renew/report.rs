@@ -15,7 +15,8 @@ use crate::error::Error;
 
 impl Client {
     /// Like [`Client::renew_index_evidence`], for the page of a report. The result has the same
-    /// scope, entries and layout. The old page's text is not read: verify it first.
+    /// scope, entries and layout. The old page's text is not read: verify it first. If it has a
+    /// receipt, the renewal is recorded under the caller's name, and gets its own.
     ///
     /// # Errors
     /// See [`Client::renew_index_evidence`].
@@ -31,6 +32,15 @@ impl Client {
                 "its case file is bound to its checkpoint: make the report again",
             ));
         }
+
+        // The ledger must have the old receipt, or a renewal would make an edited report a signed one.
+        let issued = bundle.take_receipt().map_err(cannot_renew)?;
+        if let Some(entry) = &issued
+            && self.receipt(entry.seq).await?.entry != *entry
+        {
+            return Err(cannot_renew("its receipt is not in this ledger"));
+        }
+
         let old = Head::parse_prefix(&bundle.note).map_err(cannot_renew)?;
         let outside = OutsideProofs::parse(bundle.outside.as_bytes()).map_err(cannot_renew)?;
         let checkpoint = self.checkpoint(None).await?;
@@ -59,6 +69,9 @@ impl Client {
         for attached in bundle.unverified.attachments.values_mut() {
             let old = EvidenceFile::parse(attached.as_bytes()).map_err(cannot_renew)?;
             *attached = self.renew_evidence_file(&old, anchors).await?.render();
+        }
+        if issued.is_some() {
+            self.issue_report(&mut bundle, anchors).await?;
         }
         bundle.render().map_err(cannot_renew)
     }

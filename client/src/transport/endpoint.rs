@@ -14,6 +14,7 @@ use candor_proto::cluster_v1::cluster_service_client::ClusterServiceClient;
 use candor_proto::cluster_v1::key_service_client::KeyServiceClient;
 use candor_proto::record_v1::erasure_service_client::ErasureServiceClient;
 use candor_proto::record_v1::gateway_service_client::GatewayServiceClient;
+use candor_proto::record_v1::issue_service_client::IssueServiceClient;
 use candor_proto::record_v1::read_service_client::ReadServiceClient;
 use candor_proto::record_v1::record_service_client::RecordServiceClient;
 use candor_proto::record_v1::search_service_client::SearchServiceClient;
@@ -241,6 +242,10 @@ impl NodeChannel {
 
     pub(crate) fn gateways(&self) -> GatewayServiceClient<UnaryChannel> {
         GatewayServiceClient::new(UnaryChannel(self.channel.clone()))
+    }
+
+    pub(crate) fn issues(&self) -> IssueServiceClient<UnaryChannel> {
+        IssueServiceClient::new(UnaryChannel(self.channel.clone()))
     }
 
     pub(crate) fn reads(&self) -> ReadServiceClient<UnaryChannel> {

@@ -1,18 +1,20 @@
 //! Turns failed checks and retention runs into findings. Only a person closes one: that the next
 //! attempt succeeded does not explain the failure.
 
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
-use candor_records::findings::{Cause, Kind};
+use candor_records::findings::{Cause, Kind, Step};
 use candor_runtime::now;
 use candor_storage::file;
 
-use super::DIRECTORY;
 use super::store::Facts;
+use super::{DIRECTORY, steps};
 use crate::counts::pluralize;
-use crate::replica::format_time;
+use crate::replica::{Snapshot, format_time};
 use crate::retention::early::EarlyErasures;
 use crate::retention::{DAY_MICROS, schedule};
 
@@ -99,6 +101,42 @@ pub(super) fn facts(kind: Kind, reporter: &str, time: Micros, error: &str) -> Fa
         basis: format!("t{}", time.0),
         ..Facts::new(kind, &[reporter], summary)
     }
+}
+
+/// Returns the failed checks and retention runs of a period. The console's directory has the latest
+/// ones, and the ledger all that somebody has acted on.
+pub(crate) fn failures_within(
+    period: &RangeInclusive<Micros>,
+    snapshot: &Snapshot,
+    folder: &Path,
+) -> anyhow::Result<Vec<Facts>> {
+    let time_in = |basis: &str| {
+        let time = Micros(basis.strip_prefix('t')?.parse().ok()?);
+        period.contains(&time).then_some(time)
+    };
+    let acted_on = |step: Step| {
+        if ![Kind::CheckFailed, Kind::RetentionFailed].contains(&step.kind) {
+            return None;
+        }
+        let time = time_in(&step.basis)?;
+        Some(Facts {
+            id: step.finding,
+            ..facts(step.kind, "", time, "")
+        })
+    };
+
+    let steps = tokio::task::block_in_place(|| steps::since(snapshot, 0))?;
+    let mut failures = BTreeMap::new();
+    for failure in steps
+        .into_iter()
+        .filter_map(acted_on)
+        .chain(stored(folder, Micros(0)))
+    {
+        if let Some(time) = time_in(&failure.basis) {
+            failures.insert((time, failure.id.clone()), failure);
+        }
+    }
+    Ok(failures.into_values().collect())
 }
 
 /// Describes the erasures within the minimum period of one rule. A further one opens it again.

@@ -6,7 +6,7 @@ use std::path::Path;
 use candor_client::Client;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
-use candor_records::findings::{FindingState, Kind};
+use candor_records::findings::{FindingState, Kind, Step};
 use candor_records::mandate::{Approvals, Rating};
 use tokio::task::block_in_place;
 
@@ -338,38 +338,36 @@ pub(super) fn gaps(snapshot: &Snapshot) -> anyhow::Result<BTreeMap<String, TestR
     Ok(results.collect())
 }
 
-/// Returns the findings on missing records that nobody has closed, by source.
-pub(crate) fn open_gaps(
-    snapshot: &Snapshot,
-    approvals: &Approvals,
-) -> anyhow::Result<BTreeMap<String, Facts>> {
+/// Returns the findings on missing records, by source.
+pub(crate) fn failed_gaps(snapshot: &Snapshot) -> anyhow::Result<BTreeMap<String, Facts>> {
     let mut failed = gaps(snapshot)?;
     failed.retain(|_, test| test.outcome == TestOutcome::Failed);
-    let findings = failed
+    Ok(failed
         .into_iter()
-        .map(|(source, test)| (source, test.facts));
-    only_open(findings.collect(), snapshot, approvals)
+        .map(|(source, test)| (source, test.facts))
+        .collect())
 }
 
-/// Leaves out the findings that somebody has closed.
-pub(crate) fn only_open(
-    mut findings: BTreeMap<String, Facts>,
+/// Returns each finding with the step that has closed it, if one has.
+pub(crate) fn with_closing_steps(
+    findings: Vec<Facts>,
     snapshot: &Snapshot,
     approvals: &Approvals,
-) -> anyhow::Result<BTreeMap<String, Facts>> {
+) -> anyhow::Result<Vec<(Facts, Option<Step>)>> {
     if findings.is_empty() {
-        return Ok(findings);
+        return Ok(Vec::new());
     }
 
     let mut steps = block_in_place(|| steps::since(snapshot, 0))?;
     steps.retain(|step| {
         !step.action.closes() || approvals.may_resolve_for(&step.actor, step.seq, &[])
     });
-    findings.retain(|_, facts| {
+    let with_step = |facts: Facts| {
         let own = steps.iter().filter(|step| step.finding == facts.id);
-        FindingState::of(own, &facts.basis).closed_by.is_none()
-    });
-    Ok(findings)
+        let closing = FindingState::of(own, &facts.basis).closed_by.cloned();
+        (facts, closing)
+    };
+    Ok(findings.into_iter().map(with_step).collect())
 }
 
 /// Quotes a name so that it cannot end its own quotation.

@@ -51,11 +51,12 @@ use crate::retention::minimums::Minimums;
 use crate::sql::Engine;
 pub(crate) use delivery::DeliveryProgress;
 use failed_tests::FailedTests;
-pub(crate) use failures::early_erasures;
 pub(crate) use failures::record_failure;
+pub(crate) use failures::{early_erasures, failures_within};
 use measures::{TestOutcome, TestResult};
 pub(crate) use measures::{
-    collect_measurements, drift_id, is_analysis_finding, only_open, open_gaps, record_failed_tests,
+    collect_measurements, drift_id, failed_gaps, is_analysis_finding, record_failed_tests,
+    with_closing_steps,
 };
 use receipts::ReceiptLog;
 use settings::AlertSettings;

@@ -6,13 +6,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
-use candor_client::{AnchorOptions, AuditTrail, Client, Error, ErrorCode, RangeItem};
+use candor_client::{AuditTrail, Client, Error, ErrorCode, RangeItem};
 use candor_ledger::anchoring::HEADS_MAX;
 use candor_ledger::entry::{Entry, Model, Subject};
 use candor_ledger::expiry::{self, ExpiryRecord};
 use candor_ledger::export::hidden_line;
+use candor_ledger::head::Head;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::Name;
+use candor_ledger::policy::Policy;
 use candor_ledger::rules::roles;
 use candor_ledger::rules::settings;
 use candor_ledger::tree::leaf_hash;
@@ -21,7 +23,8 @@ use candor_report::case_file::CaseTally;
 use candor_report::{Bundle, Completeness, ENTRIES_MAX, Expired, ModelName, Outline, Scope, Span};
 
 use super::proof::ProofBasis;
-use super::{Disclosure, ReportArgs, concurrently, heads, person};
+use super::receipt::anchor_options;
+use super::{Disclosure, ReportArgs, concurrently, person};
 use crate::sql::Tables;
 
 /// Entries that are at most this far apart share one proof. The hashes between them take about as
@@ -35,6 +38,8 @@ const HEAD_POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Clone, Copy)]
 pub(super) struct Assembler<'a> {
     pub(super) client: &'a Client,
+    /// The policy that recipients get.
+    pub(super) policy: &'a Policy,
     /// The replica's entries in scope.
     pub(super) tables: &'a Tables,
     pub(super) scope: &'a Scope,
@@ -309,7 +314,7 @@ impl Assembler<'_> {
     /// before it has stored its first head, so this waits a little for one.
     async fn has_heads(&self) -> anyhow::Result<bool> {
         // One machine has no witness by default, and each of its reports would wait in vain.
-        let policy = self.client.policy();
+        let policy = self.policy;
         let is_alone = policy.witnesses().is_empty()
             && policy.members().is_some_and(|members| members.len() == 1);
         let deadline = Instant::now() + self.args.cosignature_timeout().min(FIRST_HEAD_WAIT);
@@ -333,9 +338,18 @@ impl Assembler<'_> {
         let checkpoint = &basis.checkpoint;
         let first = *entries.first().unwrap_or(&basis.last);
         let included = first..=*entries.last().unwrap_or(&basis.last);
-        let mut options = AnchorOptions::default();
+        let mut options = anchor_options();
         let changes = client.membership_changes(checkpoint).await?;
-        if matches!(bundle.completeness, Completeness::Index { .. }) && self.has_heads().await? {
+
+        // A checker may need time to replay. A plain witness answers the first request or is down.
+        let witnesses = self.policy.witnesses();
+        let may_have_checker =
+            witnesses.is_empty() || witnesses.iter().any(|witness| witness.is_checker);
+        let may_wait = may_have_checker || self.args.wait.is_some();
+        if may_wait
+            && matches!(bundle.completeness, Completeness::Index { .. })
+            && self.has_heads().await?
+        {
             options.wait = Some(self.args.cosignature_timeout());
         }
 
@@ -350,12 +364,15 @@ impl Assembler<'_> {
             }
             proofs => proofs?,
         };
-        if !proofs.heads.is_empty() {
-            let room = HEADS_MAX.saturating_sub(proofs.heads.len());
-            let mut earlier = heads::earliest(client, checkpoint, entries, room).await?;
-            earlier.retain(|head| !proofs.heads.contains(head));
-            proofs.heads.append(&mut earlier);
-        }
+
+        // A file has room for only so many heads, so they are spread over its entries.
+        let room = HEADS_MAX.saturating_sub(proofs.heads.len()).max(1);
+        let step = entries.len().div_ceil(room).max(1);
+        let spread: Vec<_> = entries.iter().copied().step_by(step).collect();
+        let tree = Head::of(checkpoint.checkpoint());
+        client
+            .add_earliest_heads(&mut proofs, &tree, &spread)
+            .await?;
         bundle.outside = proofs.render();
 
         let changes = changes

@@ -82,6 +82,7 @@ impl<'c> CandidateReader<'c> {
         };
         let mut transcript = self.client.read_transcript(&mut story, None, 0).await?;
         SystemPrompts::take_from(&mut transcript);
+        transcript.keep_messages(|_| true);
         Ok(transcript)
     }
 }

@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow};
-use candor_client::{AnchorOptions, AuditTrail, Client};
+use candor_client::{AuditTrail, Client};
 use candor_ledger::contents::DisclosedRecord;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_report::contents::{StatedTexts, withhold};
+use candor_records::credentials;
+use candor_report::contents::{Hidden, StatedTexts, withhold_from_person};
 use candor_report::{evidence_file_name, later_change_warning};
 
+use super::receipt::anchor_options;
 use super::{Disclosure, ReportArgs, explanations, person};
 
 /// The additions to one case that the report's file gets.
@@ -36,6 +38,8 @@ pub(super) struct CaseDetails {
     pub(super) explained: Vec<Seq>,
     /// Tells the sender of unreadable contents, and of an override among the withheld entries.
     pub(super) warnings: Vec<String>,
+    /// Tells the sender that the contents have a credential.
+    pub(super) credential: Option<String>,
 }
 
 /// Fetches one case, and writes its evidence file if requested.
@@ -68,7 +72,7 @@ pub(super) async fn fetch(
             person::extract(trail.clone(), &shown)?
         };
         let file = client
-            .anchor_evidence(evidence, &AnchorOptions::default())
+            .anchor_evidence(evidence, &anchor_options())
             .await?
             .render();
         if let Some(folder) = &args.evidence {
@@ -107,10 +111,17 @@ impl CaseDetails {
 
         self.records = exported.records;
         if args.filter.person.is_some() {
-            let hides_prompts = !args.disclose.contains(&Disclosure::SystemPrompts);
-            let choose = || withhold(&mut self.records, &exported.opened, shown, hides_prompts);
+            let hidden = Hidden {
+                system_prompts: !args.disclose.contains(&Disclosure::SystemPrompts),
+                settings: !args.disclose.contains(&Disclosure::Settings),
+            };
+            let choose =
+                || withhold_from_person(&mut self.records, &exported.opened, shown, hidden);
             self.stated =
                 tokio::task::block_in_place(choose).map_err(|finding| anyhow!("{finding}"))?;
+        } else {
+            self.credential =
+                tokio::task::block_in_place(|| credentials::warning(&exported.opened));
         }
 
         let stored = self

@@ -7,10 +7,11 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use candor_client::{Client, Error};
+use candor_client::{Client, Config, Error};
 use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
+use candor_ledger::policy::Policy;
 use candor_ledger::verify::Fault;
 use candor_records::names;
 use candor_records::settings::Settings;
@@ -32,13 +33,13 @@ pub(crate) mod case_file;
 pub(crate) mod command;
 mod events;
 mod explanations;
-mod heads;
 mod interventions;
 mod issuer;
 pub(crate) mod law;
 mod period;
 mod person;
 mod proof;
+mod receipt;
 mod remarks;
 pub(crate) mod table;
 #[cfg(test)]
@@ -76,8 +77,8 @@ const CONTENTS_LEN_MAX: usize = REPORT_LEN_MAX / 2;
 
 const SPLIT_ADVICE: &str = "request several reports, each on a shorter period";
 
-const UNPROVED_ADVICE: &str = "some texts are shown without proof. A request or response that has \
-     the system prompt can be proved only with it: `--disclose system-prompts` includes that";
+const UNPROVED_ADVICE: &str = "some texts are shown without proof. A request or response can be \
+     proved only whole: `--disclose system-prompts` and `--disclose settings` include the rest";
 
 /// Three rounds of heads at the anchor's default interval.
 const DEFAULT_WAIT: Duration = Duration::from_mins(3);
@@ -176,6 +177,9 @@ pub(crate) enum Disclosure {
     OtherCases,
     /// In a report on a person, the system prompts. Without them, the requests cannot be proved.
     SystemPrompts,
+    /// In a report on a person, what requests and responses have beside their messages, such as the
+    /// definitions of tools and retrieved sources. Credentials stay out.
+    Settings,
 }
 
 /// The places that a report is made from.
@@ -462,27 +466,32 @@ impl ReportArgs {
             let strays = events::describe_open(&counts);
             warnings.extend(strays.map(|strays| format!("{strays}: see the findings")));
             stated.events = Some(counts);
-            let open = remarks::open_findings(sources, &tables, &judge);
-            stated.remarks.extend(Box::pin(open).await?);
+            let findings = remarks::findings(sources, &scope, &tables, &judge);
+            stated.remarks.extend(Box::pin(findings).await?);
         }
 
         warnings.extend(self.warn_of_missing_contents(&scope, outline.cases.len()));
 
+        warnings.extend(Box::pin(receipt::add(client, &mut bundle)).await?);
+
         let tally = written.as_ref().map(|written| &written.tally);
-        let (html, verdict) =
-            tokio::task::block_in_place(|| render_and_verify(&bundle, tally, client))?;
-        let has_unproved = verdict
-            .contents()
-            .is_some_and(|contents| contents.counts.unproved > 0);
-        if has_unproved && !self.disclose.contains(&Disclosure::SystemPrompts) {
-            warnings.push(UNPROVED_ADVICE.to_owned());
-        }
+        let (html, verdict) = tokio::task::block_in_place(|| {
+            render_and_verify(&bundle, tally, &recipients_policy(sources.config)?)
+        })?;
+        warnings.extend(self.warn_of_unproved_texts(&verdict));
         Ok(Report {
             html,
             has_case_file: written.is_some(),
             verdict,
             warnings,
         })
+    }
+
+    fn warn_of_unproved_texts(&self, verdict: &Summary) -> Option<String> {
+        let has_unproved = verdict.contents()?.counts.unproved > 0;
+        let parts = [Disclosure::SystemPrompts, Disclosure::Settings];
+        let discloses_all = parts.iter().all(|part| self.disclose.contains(part));
+        (has_unproved && !discloses_all).then(|| UNPROVED_ADVICE.to_owned())
     }
 
     fn warn_of_missing_contents(
@@ -533,6 +542,7 @@ impl ReportArgs {
         let scope = events.scope;
         let assembler = Assembler {
             client: sources.client,
+            policy: &recipients_policy(sources.config)?,
             tables,
             scope,
             args: self,
@@ -666,6 +676,7 @@ impl ReportArgs {
             );
 
             explained.extend(details.explained);
+            warnings.splice(..0, details.credential);
             warnings.extend(details.warnings);
             bundle.add_contents(details.records, details.stated);
             bundle.unverified.attachments.extend(details.attachment);
@@ -748,11 +759,16 @@ async fn read_ids(
     Ok(ids)
 }
 
+/// Reads the policy of a client configuration anew, since a witness may have been added to it.
+pub(crate) fn recipients_policy(config: &Path) -> anyhow::Result<Policy> {
+    Ok(Policy::parse(&Config::read(config)?.policy)?)
+}
+
 /// Returns the report's HTML and its verdict. Fails if it is too large, or does not verify.
 fn render_and_verify(
     bundle: &Bundle,
     tally: Option<&CaseTally>,
-    client: &Client,
+    policy: &Policy,
 ) -> anyhow::Result<(String, Summary)> {
     let html = bundle.render().map_err(|finding| anyhow!("{finding}"))?;
     ensure!(
@@ -767,15 +783,9 @@ fn render_and_verify(
     let mut expected = Expected::default();
     expected.index.allow_unchecked = true;
     let options = AuditOptions::default();
-    let verified = candor_report::verify_with_cases(
-        &html,
-        &parsed,
-        tally,
-        client.policy(),
-        &expected,
-        &options,
-    )
-    .map_err(|problem| anyhow!(problem))?;
+    let verified =
+        candor_report::verify_with_cases(&html, &parsed, tally, policy, &expected, &options)
+            .map_err(|problem| anyhow!(problem))?;
     let findings = &verified.report.findings;
 
     // The recipient's policy may differ from this client's, so only contradictions count.

@@ -3,12 +3,15 @@
 use std::collections::BTreeSet;
 
 use candor_ledger::entry::Model;
-use candor_records::findings::Kind;
+use candor_records::findings::{Kind, Step};
 use candor_records::names;
+use candor_records::timeline::seconds;
 use candor_report::{ModelName, Remark, Scope, Topic};
 
 use super::Sources;
-use crate::findings::{Facts, collect_measurements, early_erasures, only_open, open_gaps};
+use crate::findings::{
+    Facts, collect_measurements, early_erasures, failed_gaps, failures_within, with_closing_steps,
+};
 use crate::governance::Judge;
 use crate::monitoring::Selection;
 use crate::retention::early;
@@ -85,67 +88,74 @@ fn is_in_period(month: Option<&str>, scope: &Scope) -> bool {
     since.is_none_or(|first| first <= month) && until.is_none_or(|last| month <= last)
 }
 
-/// Names a period's open findings that its cases do not show themselves.
-pub(super) async fn open_findings(
+/// Names a period's findings that its cases do not show themselves, closed ones too.
+pub(super) async fn findings(
     sources: &Sources<'_>,
+    scope: &Scope,
     tables: &Tables,
     judge: &Judge,
 ) -> anyhow::Result<Vec<Remark>> {
-    let mut remarks = gaps(tables, judge).await?;
-    remarks.extend(erasures(sources, tables, judge).await?);
-    Ok(remarks)
+    let mut findings = gaps(tables).await?;
+    findings.extend(erasures(sources, tables).await?);
+    if let Some(period) = scope.period() {
+        findings.extend(failures_within(&period, sources.snapshot, sources.folder)?);
+    }
+
+    let findings = with_closing_steps(findings, sources.snapshot, &judge.models.approvals)?;
+    let remarks = findings
+        .iter()
+        .map(|(facts, closing)| on_finding(facts, closing.as_ref()));
+    Ok(remarks.collect())
 }
 
-/// Names the open findings on missing records, of the sources that recorded a period's cases.
-async fn gaps(tables: &Tables, judge: &Judge) -> anyhow::Result<Vec<Remark>> {
-    let mut open = open_gaps(&tables.snapshot, &judge.models.approvals)?;
-    let mut remarks = Vec::new();
-    if open.is_empty() {
-        return Ok(remarks);
+/// Returns the findings on missing records, of the sources that recorded a period's cases.
+async fn gaps(tables: &Tables) -> anyhow::Result<Vec<Facts>> {
+    let mut failed = failed_gaps(&tables.snapshot)?;
+    let mut findings = Vec::new();
+    if failed.is_empty() {
+        return Ok(findings);
     }
 
     let add = |[source]: [Option<&str>; 1]| {
-        if let Some(facts) = source.and_then(|source| open.remove(source)) {
-            remarks.push(on_open_finding(&facts));
-        }
+        findings.extend(source.and_then(|source| failed.remove(source)));
         Ok(())
     };
-    tables
-        .each_row(
-            "SELECT DISTINCT source FROM entries ORDER BY 1",
-            Vec::new(),
-            add,
-        )
-        .await?;
-    Ok(remarks)
+    let sql = "SELECT DISTINCT source FROM entries ORDER BY 1";
+    tables.each_row(sql, Vec::new(), add).await?;
+    Ok(findings)
 }
 
-/// Names the open findings on erasures within a minimum period that concern a period's cases.
-async fn erasures(
-    sources: &Sources<'_>,
-    tables: &Tables,
-    judge: &Judge,
-) -> anyhow::Result<Vec<Remark>> {
+/// Returns the findings on erasures within a minimum period that concern a period's cases.
+async fn erasures(sources: &Sources<'_>, tables: &Tables) -> anyhow::Result<Vec<Facts>> {
     let snapshot = sources.snapshot;
     let minimums = Minimums::at(sources.client, snapshot, sources.folder).await?;
-    let found = early::find(&minimums, snapshot, sources.engine).await?;
-    let findings = found
-        .iter()
-        .map(|(rule, erasures)| (rule.clone(), early_erasures(rule, erasures)))
-        .collect();
 
-    let mut remarks = Vec::new();
-    for (rule, facts) in only_open(findings, snapshot, &judge.models.approvals)? {
-        if early::count_in(tables, &minimums, &rule).await? > 0 {
-            remarks.push(on_open_finding(&facts));
+    let mut findings = Vec::new();
+    for (rule, erasures) in &early::find(&minimums, snapshot, sources.engine).await? {
+        if early::count_in(tables, &minimums, rule).await? > 0 {
+            findings.push(early_erasures(rule, erasures));
         }
     }
-    Ok(remarks)
+    Ok(findings)
 }
 
-fn on_open_finding(facts: &Facts) -> Remark {
-    let text = format!("{} The finding {} is still open.", facts.summary, facts.id);
-    Remark::new(Topic::Omission, String::new(), text, None)
+fn on_finding(facts: &Facts, closing: Option<&Step>) -> Remark {
+    let (topic, state) = match closing {
+        Some(step) => (
+            Topic::ClosedFinding,
+            format!("On {}, {step}.", seconds(step.time)),
+        ),
+        None => (
+            Topic::Omission,
+            format!("The finding {} is still open.", facts.id),
+        ),
+    };
+    Remark::new(
+        topic,
+        String::new(),
+        format!("{} {state}", facts.summary),
+        None,
+    )
 }
 
 /// Names each time that the ledger was restored or recovered, and what that may have lost.

@@ -3,15 +3,17 @@
 use std::path::PathBuf;
 
 use askama::Template;
+use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use candor_ledger::text::base64;
 use candor_ledger::verify::Outcome;
 
+use super::Shared;
 use super::error::{PageError, PageResult, render};
 use super::queries::file;
 use super::session::User;
-use crate::reports::Report;
+use crate::reports::{Report, recipients_policy};
 
 const VERIFIER_FILE: &str = "candor-verify.html";
 
@@ -58,9 +60,9 @@ fn headline(html: &str) -> Option<(&'static str, String)> {
     Some((class, markup.to_owned()))
 }
 
-pub(super) async fn policy(user: User) -> Response {
-    let text = user.client.policy().to_text();
-    file(text.into(), "text/plain; charset=utf-8", "policy.txt")
+pub(super) async fn policy(State(console): Shared, _: User) -> Result<Response, PageError> {
+    let text = recipients_policy(&console.config)?.to_text();
+    Ok(file(text.into(), "text/plain; charset=utf-8", "policy.txt"))
 }
 
 pub(super) async fn verifier(_: User) -> Result<Response, PageError> {

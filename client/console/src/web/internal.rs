@@ -2,14 +2,16 @@
 
 use candor_ledger::entry::{Entry, tenant};
 use candor_ledger::expiry;
+use candor_ledger::issued;
 use candor_ledger::rules::{roles, settings};
 use candor_records::view::Record;
 
-const KINDS: [&str; 17] = [
+const KINDS: [&str; 18] = [
     expiry::CONFIRMATION_KIND,
     expiry::DECLARATION_KIND,
     expiry::LIST_KIND,
     expiry::REMOVAL_KIND,
+    issued::KIND,
     roles::KIND,
     settings::KIND,
     tenant::KIND,

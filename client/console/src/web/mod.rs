@@ -336,7 +336,7 @@ impl Console {
     fn new(options: ServerOptions, with_sign_in_link: bool) -> anyhow::Result<Self> {
         let monitor = Monitor::open(&options.replica, &options.folder, &options.secrets)?;
         Ok(Self {
-            tasks: tasks::Tasks::new(options.outside, &options.replica.client)?,
+            tasks: tasks::Tasks::new(options.outside, &options.config)?,
             monitor: Arc::new(monitor),
             retracted: retracted::RetractedCases::default(),
             replica: options.replica,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
 use candor_ledger::contents::is_export;
-use candor_ledger::entry::tenant::{self, KEY_FIELD, PERSONS_FIELD};
+use candor_ledger::entry::tenant::{self, COMMITMENT_FIELD, KEY_FIELD, PERSONS_FIELD};
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
@@ -809,7 +809,7 @@ fn permanent_fields(records: &[Record<'_>]) -> String {
     let mut sensitive = BTreeSet::new();
     for record in records {
         for (name, value) in candor_records::json::from_canonical(&record.body.record) {
-            if name == KEY_FIELD || name == PERSONS_FIELD {
+            if [COMMITMENT_FIELD, KEY_FIELD, PERSONS_FIELD].contains(&name.as_str()) {
                 continue;
             }
 

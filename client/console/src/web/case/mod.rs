@@ -70,6 +70,8 @@ struct CasePage {
 pub(super) struct CaseParams {
     id: String,
     contents: Option<String>,
+    /// Accepts a download whose contents have a credential.
+    credentials: Option<String>,
     /// A record on the page of the conversation that is wanted.
     at: Option<u64>,
 }
@@ -244,6 +246,16 @@ pub(super) async fn download_page(
             // Some cannot be read. The page then has the others, marked as not verified.
             Err(_) => transcript = client.read_transcript(&mut story, None, 0).await?,
         }
+    }
+
+    // A download has no other place for a warning.
+    if params.credentials.is_none()
+        && let Some(warning) = candor_records::credentials::warning_for_evidence(&evidence)
+    {
+        let problem = format!(
+            "Nothing was downloaded, because {warning}. Then add `&credentials=yes` to this address."
+        );
+        return Err(PageError::Status(StatusCode::CONFLICT, problem));
     }
 
     let page = story.page_with_transcript(&evidence, &transcript)?;

@@ -1,13 +1,12 @@
 //! The tasks of a compliance officer. Each change uses the signed-in user's own token.
 
 use std::borrow::Borrow;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use axum::Router;
 use axum::response::Redirect;
 use axum::routing::{get, post};
-use candor_client::Client;
 use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
@@ -61,10 +60,10 @@ pub(super) struct Tasks {
 }
 
 impl OutsideArgs {
-    /// Reads the auditors' trust policy. Without one, it returns the client's.
-    fn policy(&self, client: &Client) -> anyhow::Result<Policy> {
+    /// Reads the auditors' trust policy. Without one, it returns that of the client configuration.
+    fn policy(&self, config: &Path) -> anyhow::Result<Policy> {
         let Some(path) = &self.auditor_policy else {
-            return Ok(client.policy().clone());
+            return crate::reports::recipients_policy(config);
         };
 
         let read = || {
@@ -76,9 +75,9 @@ impl OutsideArgs {
 }
 
 impl Tasks {
-    pub(super) fn new(outside_args: OutsideArgs, client: &Client) -> anyhow::Result<Self> {
+    pub(super) fn new(outside_args: OutsideArgs, config: &Path) -> anyhow::Result<Self> {
         // Fail at the start if the policy cannot be read.
-        outside_args.policy(client)?;
+        outside_args.policy(config)?;
         Ok(Self {
             outside_args,
             runs: runs::Runs::default(),

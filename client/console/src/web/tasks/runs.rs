@@ -506,7 +506,11 @@ impl Job {
         let cluster = Cluster {
             client: &self.client,
             approver: &self.approver,
-            policy: self.console.tasks.outside_args.policy(&self.client)?,
+            policy: self
+                .console
+                .tasks
+                .outside_args
+                .policy(&self.console.config)?,
         };
         let outcome = if run.is_scheduled {
             expiry::run::expire_on_schedule(replica, &cluster).await?

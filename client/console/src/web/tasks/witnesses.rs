@@ -64,7 +64,7 @@ pub(super) async fn check(console: &Arc<Console>) -> anyhow::Result<Dated<Outsid
         let checker = Checker {
             console: &shared,
             client,
-            policy: shared.tasks.outside_args.policy(client)?,
+            policy: shared.tasks.outside_args.policy(&shared.config)?,
         };
         Ok(checker.run().await)
     };
