@@ -12,6 +12,8 @@ use crate::common::log::start_log;
 use crate::common::output::{Output, write_data};
 use crate::common::session::{Connection, block_on};
 
+mod add;
+
 /// Send the ledger's state to witnesses, time-stamp authorities and a locked bucket.
 ///
 /// The operator holds every key that signs the ledger, and could sign a second history. This process
@@ -50,6 +52,10 @@ pub(crate) struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Add a witness or a time-stamp authority to a running ledger.
+    ///
+    /// It is tried first. If it answers, the anchor's configuration and the trust policy name it.
+    Add(add::Arguments),
     /// Print an example configuration that documents every key.
     Example,
     /// Create the key that signs heads, and print its verifier key for the witnesses.
@@ -83,6 +89,7 @@ enum Command {
 pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     match &args.command {
         None => serve(args)?,
+        Some(Command::Add(args)) => return add::run(args, output),
         Some(Command::Example) => write_data(EXAMPLE.as_bytes())?,
         Some(Command::Keygen {
             origin,

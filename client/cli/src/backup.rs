@@ -182,11 +182,18 @@ struct TrustArgs {
 
 impl TrustArgs {
     fn policy(&self) -> anyhow::Result<Policy> {
-        let text = match &self.trust {
-            Some(path) => read_text(path)?,
-            None => Config::read(&find_config(self.config.as_deref())?)?.policy,
-        };
-        Ok(Policy::parse(&text)?)
+        if let Some(path) = &self.trust {
+            return Ok(Policy::parse(&read_text(path)?)?);
+        }
+
+        // A directory's policy is also its recipients'. But a backup gets each entry before the
+        // witnesses do, so a sound one can lack their cosignatures.
+        let config = find_config(self.config.as_deref())?;
+        let policy = Policy::parse(&Config::read(&config)?.policy)?;
+        if candor_client::LedgerDirectory::exists_beside(&config) {
+            return Ok(policy.without_witnessed());
+        }
+        Ok(policy)
     }
 }
 

@@ -155,7 +155,18 @@ impl ClientConfig for Connection {
 }
 
 fn configured_policy(connection: &Connection) -> anyhow::Result<Policy> {
-    Ok(Policy::parse(&connection.settings()?.policy)?)
+    let policy = Policy::parse(&connection.settings()?.policy)?;
+    let Ok(file) = connection.file() else {
+        return Ok(policy);
+    };
+    if !LedgerDirectory::exists_beside(&file) {
+        return Ok(policy);
+    }
+
+    // A party that was written into `anchor.toml` by hand is checked too. A policy with its own
+    // rule on witnesses cannot take the anchor's, and is checked as it is.
+    let anchor = file.with_file_name("anchor.toml");
+    Ok(candor_services::anchor::with_configured_parties(&policy, &anchor).unwrap_or(policy))
 }
 
 fn exit_code(report: &Report) -> u8 {

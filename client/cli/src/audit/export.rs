@@ -458,6 +458,7 @@ async fn fetch_outside_proofs(
             .last_activity(from, checkpoint)
             .await?
             .unwrap_or(from);
+        let silent = client.request_outside_proofs(last).await?;
         let witnessed = client
             .witnessed_heads(&tree, last, &options)
             .await?
@@ -468,6 +469,9 @@ async fn fetch_outside_proofs(
             to = end;
         }
         if to < last {
+            if let Some(warning) = silent {
+                eprintln!("warning: {warning}");
+            }
             eprintln!(
                 "warning: the entries after {to} are not witnessed yet and were left out: pass \
                  `--wait-for-witness` to include them"

@@ -72,6 +72,10 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         if args.tlog_proof {
             witnessed =
                 Some(fetch_tlog_proof(&client, recorded.seq(), args.wait_for_witness).await?);
+        } else if client.policy().witnessed().is_some() {
+            eprintln!(
+                "warning: your policy requires witnesses, and a receipt has no room for them: pass `--tlog-proof`"
+            );
         }
 
         ShownEntries::from_lines([&recorded.line])

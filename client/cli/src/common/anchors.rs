@@ -12,6 +12,7 @@ use candor_ledger::evidence::{Evidence, EvidenceFile};
 use candor_ledger::head::Head;
 use candor_ledger::note::Note;
 use candor_ledger::verify::{ExpectedEvidence, Outcome};
+use candor_records::credentials;
 pub(crate) use candor_services::files::read_certificate;
 use clap::Args;
 
@@ -46,6 +47,7 @@ impl AnchorArgs {
     pub(crate) fn options(&self) -> anyhow::Result<AnchorOptions> {
         let mut options = AnchorOptions::default();
         options.wait = self.wait_for_witness;
+        options.on_warning = Some(|warning| eprintln!("warning: {warning}"));
         for path in &self.since {
             let invalid = || format!("`{}` is not a checkpoint", path.display());
             let note = Note::parse(read_text(path)?.as_bytes()).with_context(invalid)?;
@@ -84,6 +86,9 @@ impl AnchorArgs {
         let options = self.options()?;
         let anchors = (!self.no_anchors).then_some(&options);
         let file = client.prove_trail(trail, with_contents, anchors).await?;
+        if let Some(warning) = credentials::warning_for_evidence(&file) {
+            eprintln!("warning: {warning}");
+        }
         if !with_contents {
             let lines = file.evidence.entries.iter().map(|entry| &entry.line);
             ShownEntries::from_lines(lines)

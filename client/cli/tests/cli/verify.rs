@@ -39,7 +39,12 @@ fn expect(dir: &Path, arguments: &str, status: i32, part: &str) {
     let text = run("--output=text");
     let json = run("--output=json");
     let mut printed = output_text(&text);
-    assert!(printed.lines().count() <= 8, "{arguments}: {printed}");
+    let is_common =
+        |line: &&str| !line.starts_with("no receipt") && !line.starts_with("rules kept");
+    assert!(
+        printed.lines().filter(is_common).count() <= 8,
+        "{arguments}: {printed}"
+    );
     if !printed.contains(part) {
         printed = output_text(&run("--verbose"));
     }

@@ -19,6 +19,8 @@ use super::{Installation, age, format_roughly, now};
 const HEADS_MAX: usize = 256;
 /// Twice the anchor's default interval for time stamps, and for the heads of an idle ledger.
 const HOURLY_WITHIN: Duration = Duration::from_hours(2);
+/// A little more than the anchor's default interval for heads.
+const QUIET_MAX: Duration = Duration::from_secs(70);
 /// A day's anchor is due an hour after midnight.
 const DAILY_GRACE_US: u64 = 3_600_000_000;
 
@@ -135,7 +137,11 @@ pub(super) async fn check_witnesses(
                 Some(_) => Status::Skipped,
                 None => Status::Warning,
             };
-            Check::Witnesses.problem(status, message, "add a witness: docs/guides/anchoring.md")
+            Check::Witnesses.problem(
+                status,
+                message,
+                "add one with `candor ops anchor add`: docs/guides/anchoring.md",
+            )
         } else {
             let message = "the policy names no witness, so no cosignature can be verified";
             Check::Witnesses.unknown(message, "pass the auditors' policy to --trust")
@@ -143,6 +149,7 @@ pub(super) async fn check_witnesses(
     }
 
     let mut findings = Vec::new();
+    let mut is_any_quiet = false;
     for witness in policy.witnesses() {
         let is_cosigned = |stored: &&StoredHead| {
             let verified = policy.check_head(&stored.note);
@@ -163,11 +170,20 @@ pub(super) async fn check_witnesses(
         let size = newest.head.size;
         let since = format_roughly(age(newest.time));
         let message = format!("{name} cosigned {size} entries {since} ago");
+        is_any_quiet |=
+            age(newest.time) > QUIET_MAX && ledger.is_overdue(size, Duration::ZERO).await?;
         findings.push(if ledger.is_current(newest, installation).await? {
             Check::Witnesses.ok(message)
         } else {
             Check::Witnesses.warning(format!("{message}, and has fallen behind"), READ_LOG)
         });
+    }
+
+    // Each round may cost a time stamp, so a witness that keeps up is not asked.
+    let last = ledger.checkpoint.size().last().unwrap_or_default();
+    if is_any_quiet && ledger.client.request_outside_proofs(last).await?.is_some() {
+        let message = "a witness or an authority was asked just now, and refused or did not answer";
+        findings.push(Check::Witnesses.warning(message, READ_LOG));
     }
 
     if policy.witnessed().is_some() {
@@ -215,8 +231,10 @@ impl<'a> Ledger<'a> {
         installation: &Installation<'_>,
     ) -> anyhow::Result<bool> {
         let within = installation.options.witness_within;
-        Ok(age(stored.time) <= HOURLY_WITHIN.max(within)
-            && !self.is_overdue(stored.head.size, within).await?)
+        // A directory that is closed gets no heads, and needs none.
+        let is_recent =
+            installation.directory.is_some() || age(stored.time) <= HOURLY_WITHIN.max(within);
+        Ok(is_recent && !self.is_overdue(stored.head.size, within).await?)
     }
 
     /// Returns a finding if an entry has waited longer than `within` for the required witnesses.

@@ -26,6 +26,9 @@ const NAME_LEN_MAX: usize = 64;
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Config {
+    /// The file that it was read from, and that file's text.
+    #[serde(skip)]
+    pub(super) source: (PathBuf, String),
     pub(super) client: PathBuf,
     pub(super) state: PathBuf,
     pub(super) listen: Option<SocketAddr>,
@@ -82,7 +85,7 @@ pub(super) struct Timestamps {
     pub(super) authorities: Vec<Authority>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Authority {
     #[serde(deserialize_with = "name")]
@@ -156,7 +159,13 @@ impl Config {
     /// Reads and validates the file, and resolves its paths.
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
         let invalid = || format!("invalid configuration `{}`", path.display());
-        let mut config = Self::parse(&read_text(path)?).with_context(invalid)?;
+        Self::in_file(path, read_text(path)?).with_context(invalid)
+    }
+
+    /// Like [`Self::read`], for a text that the file need not have yet.
+    pub(super) fn in_file(path: &Path, text: String) -> anyhow::Result<Self> {
+        let mut config = Self::parse(&text)?;
+        config.source = (path.to_owned(), text);
         config.resolve_paths(path.parent().unwrap_or(Path::new("")));
         Ok(config)
     }

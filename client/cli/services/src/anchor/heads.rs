@@ -37,6 +37,8 @@ pub(super) struct HeadsTask {
     witnesses: Vec<(WitnessClient, TreeSize)>,
     /// `None` until the stored heads were read.
     progress: Option<Progress>,
+    /// The number of entries that an export needs covered, even if they are routine.
+    pub(super) wanted: TreeSize,
 }
 
 #[derive(Clone, Copy)]
@@ -87,6 +89,7 @@ impl HeadsTask {
             witnesses,
             idle_interval: config.idle_interval,
             progress: None,
+            wanted: TreeSize(0),
             client,
             key,
             backup,
@@ -136,7 +139,7 @@ impl HeadsTask {
 
         progress.idle_until = progress.idle_until.max(size);
         self.progress = Some(progress);
-        Ok(progress.target.min(size))
+        Ok(progress.target.max(self.wanted).min(size))
     }
 }
 

@@ -13,18 +13,14 @@ use futures::future::{BoxFuture, FusedFuture as _, FutureExt as _};
 use prometheus_client::registry::Registry;
 use tokio::task::JoinSet;
 
-use super::authority::AuthorityClient;
 use super::backup::Backup;
 use super::config::Config;
-use super::daily::DailyTask;
 use super::directory::{Destination, DirectoryBackup};
-use super::heads::HeadsTask;
-use super::http::Http;
 use super::indexing::IndexTask;
 use super::listener;
 use super::metrics::Metrics;
-use super::task::{self, RETRY_INTERVAL};
-use super::timestamps::TimestampsTask;
+use super::parties::Parties;
+use super::task;
 
 /// Runs the tasks of a configuration file until `stop` completes or, with `once`, each of them one time.
 pub async fn run_file(
@@ -121,14 +117,13 @@ async fn run(
 
     let backup = start_backup(&config, directory)?;
     let last_run = index.as_ref().map(IndexTask::last_run);
-    let tasks = build_tasks(
-        &config,
-        &client,
-        index,
-        backup.as_ref(),
-        once,
-        &mut registry,
-    )?;
+    let metrics = Metrics::register(&mut registry);
+    let parties = Arc::new(Parties::new(
+        client.clone(),
+        backup.clone(),
+        metrics.clone(),
+    ));
+    let tasks = build_tasks(&config, index, &parties, once, metrics)?;
 
     let stop = Box::pin(async {
         if !stop.is_terminated() {
@@ -139,6 +134,7 @@ async fn run(
             if let Some(run) = last_run {
                 run.await;
             }
+            parties.last_round().await;
             directory.gate.close().await;
         }
     });
@@ -171,49 +167,23 @@ async fn run(
 /// Each yields whether it succeeded.
 fn build_tasks(
     config: &Config,
-    client: &Client,
     index: Option<IndexTask>,
-    backup: Option<&Backup>,
+    parties: &Arc<Parties>,
     once: bool,
-    registry: &mut Registry,
+    metrics: Metrics,
 ) -> anyhow::Result<Vec<BoxFuture<'static, bool>>> {
-    let metrics = Metrics::register(registry);
-    let http = Http::new(config.timeout)?;
-    let authorities = config
-        .timestamps
-        .iter()
-        .flat_map(|timestamps| &timestamps.authorities)
-        .map(|authority| AuthorityClient::new(authority, &http, &metrics))
-        .collect::<anyhow::Result<Vec<_>>>()?;
-
     let mut tasks = Vec::new();
     if let Some((task, index)) = index.zip(config.index.as_ref()) {
-        tasks.push(task::run(task, index.interval, once, metrics.clone()));
+        tasks.push(task::run(task, index.interval, once, metrics));
     }
-    if let Some(timestamps) = &config.timestamps {
-        let task = TimestampsTask::new(client.clone(), authorities.clone(), timestamps.interval);
-        let interval = timestamps.interval.min(RETRY_INTERVAL);
-        tasks.push(task::run(task, interval, once, metrics.clone()));
-    }
-    if let Some(heads) = &config.heads {
-        let task = HeadsTask::new(
-            client.clone(),
-            heads,
-            &http,
-            backup.cloned(),
-            metrics.clone(),
-        )?;
-        tasks.push(task::run(task, heads.interval, once, metrics.clone()));
-    }
-    if let Some(daily) = &config.daily {
-        let task = DailyTask::new(
-            client.clone(),
-            &daily.to,
-            authorities,
-            backup.cloned(),
-            metrics.clone(),
-        )?;
-        tasks.push(task::run(task, RETRY_INTERVAL, once, metrics));
+
+    let timers = parties.configure(config, once)?;
+    if once {
+        tasks.extend(timers);
+    } else {
+        let parties = Arc::clone(parties);
+        let (path, text) = config.source.clone();
+        tasks.push(async move { match parties.run(timers, &path, text).await {} }.boxed());
     }
     Ok(tasks)
 }

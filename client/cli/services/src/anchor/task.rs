@@ -37,6 +37,14 @@ pub(super) trait Task: Send + 'static {
     }
 }
 
+impl<T: Task> Task for Arc<tokio::sync::Mutex<T>> {
+    const NAME: &str = T::NAME;
+
+    async fn step(&mut self, force: bool) -> anyhow::Result<()> {
+        self.lock().await.step(force).await
+    }
+}
+
 /// Returns a future that runs a task for ever, or with `once` a single time. It then yields whether
 /// the step succeeded.
 pub(super) fn run<T: Task>(

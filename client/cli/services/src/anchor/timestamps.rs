@@ -19,6 +19,8 @@ pub(super) struct TimestampsTask {
     idle_until: TreeSize,
     /// Whether ledger time was ahead since the last round, whose true age is then unknown.
     is_overdue: bool,
+    /// The number of entries that an export needs covered, even if they are routine.
+    pub(super) wanted: TreeSize,
 }
 
 impl TimestampsTask {
@@ -33,6 +35,7 @@ impl TimestampsTask {
             interval,
             idle_until: TreeSize(0),
             is_overdue: false,
+            wanted: TreeSize(0),
         }
     }
 }
@@ -60,7 +63,8 @@ impl Task for TimestampsTask {
         }
 
         let unseen = Seq(self.idle_until.0)..Seq(size.0);
-        if !self.client.has_activity(unseen).await? {
+        let stamped = last.map_or(TreeSize(0), |last| last.size);
+        if self.wanted <= stamped && !self.client.has_activity(unseen).await? {
             self.idle_until = self.idle_until.max(size);
             return Ok(());
         }

@@ -89,7 +89,9 @@ async fn after_two_rotations_one_erasure_reaches_the_contents_under_all_three_ke
     let Body::RecordAdd(stored) = &other.entry.body else {
         panic!("{other:?}");
     };
-    assert_eq!(third.ledger_fields(&record("4", &["Bob"])), stored.record);
+    let mut fields = stored.record.clone();
+    assert!(fields.remove("candor_commitment").is_some());
+    assert_eq!(third.ledger_fields(&record("4", &["Bob"])), fields);
     let is_first = |person| third.is_recorded_in(&record("1", &[person]), &records[0].entry);
     assert!(is_first("ann") && !is_first("bob"));
     assert_eq!(third.key_ring().unwrap().ids().len(), 3);

@@ -20,6 +20,7 @@ use crate::common::{KillOnDrop, candor, free_ports, log, output_text, shell};
 
 mod authority;
 mod clocks;
+mod directory;
 pub(crate) mod servers;
 
 const PATHS: &str = "client = \"as-anchor.toml\"\nstate = \"state\"\n";
