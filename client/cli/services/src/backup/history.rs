@@ -90,6 +90,8 @@ pub(super) fn is_change(line: &[u8]) -> bool {
         | Body::ReadHit(_)
         | Body::ReadMiss(_)
         | Body::RecordRead(_) => false,
+        // A report is a way of looking, too.
+        _ if candor_ledger::issued::digest_in(&entry).is_some() => false,
         // The nodes record their access trail under their own names.
         _ if entry.tenant == "_cluster" && entry.actor.starts_with("node-") => false,
         _ => entry.tenant != candor_ledger::entry::reserved::TENANT && !is_by_recovery(&entry),
