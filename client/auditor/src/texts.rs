@@ -40,6 +40,7 @@ pub(crate) fn write(page: &mut TextReport, contents: &ShownContents) {
 }
 
 /// Breaks a line so that no part takes more than `width` columns, after a space if it has one.
+/// Only a long word of ASCII, such as a digest, stays whole: without spaces it imitates no verdict.
 fn wrap(line: &str, width: usize) -> Vec<&str> {
     let mut parts = Vec::new();
     let mut rest = line;
@@ -59,9 +60,13 @@ fn wrap(line: &str, width: usize) -> Vec<&str> {
             return parts;
         };
 
-        let space = rest.split_at(end).0.rfind(' ');
-        let (part, later) = rest.split_at(space.map_or(end, |space| space + 1));
+        let (fitting, beyond) = rest.split_at(end);
+        let word = beyond.bytes().take_while(u8::is_ascii_graphic).count();
+        let (part, later) = rest.split_at(fitting.rfind(' ').map_or(end + word, |space| space + 1));
         parts.push(part);
+        if later.is_empty() {
+            return parts;
+        }
         rest = later;
     }
 }
@@ -72,7 +77,7 @@ mod tests {
 
     #[test]
     fn no_padding_pushes_a_text_past_the_end_of_its_line() {
-        for (padding, columns) in [(" ", 1), ("x", 1), ("語", 2), ("\t", 8)] {
+        for (padding, columns) in [(" ", 1), ("é", 1), ("語", 2), ("\t", 8)] {
             let line = format!("Hi{}proved        entry 14, Assistant", padding.repeat(200));
             let parts = wrap(&line, WIDTH);
             assert_eq!(parts.concat(), line);

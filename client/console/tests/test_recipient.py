@@ -86,6 +86,7 @@ class Recipient(OneMachine):
         self.addCleanup(context.close)
         page = context.new_page()
         page.goto(Path(os.environ["PAGE"]).resolve().as_uri())
+        page.check("#issued")
         page.set_input_files("#policy", policy)
         page.set_input_files("#evidence", file)
         self.assertEqual(page.locator("#verdict h2").inner_text(), outcome, text(page))
@@ -139,8 +140,8 @@ class Recipient(OneMachine):
         for withheld in ["our margin", "toaster", tenant_secret]:
             self.assertNotIn(withheld, everything)
 
-        verdict = candor.verify(report, policy)
-        self.assertIn("shown but NOT proved", verdict.answer)
+        verdict = candor.verify(report, policy, require="issued")
+        self.assertIn("stated by the issuer", verdict.answer)
         self.assertEqual([it.text for it in verdict.unproved_texts if it.label == "User"], SAID)
         answers = [it.text for it in verdict.texts if it.label.startswith("Assistant")]
         self.assertEqual(answers[-1], f"Noted: {SAID[-1].upper()}")
@@ -150,7 +151,7 @@ class Recipient(OneMachine):
         self.verify_in_browser(report, policy, "Proved")
         page.goto(report.as_uri())
         for message in page.locator(".transcript .message.user").all():
-            self.assertIn("Not verified", text(message))
+            self.assertIn("Stated by the issuer", text(message))
         self.assert_accessible(page, "access-report")
 
     def check_erasure(self, policy):

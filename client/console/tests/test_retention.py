@@ -75,6 +75,8 @@ class Retention(unittest.TestCase):
         first, second = self.calls()
         self.assertIn(f"base={first['seq']}", second["body"]["content"]["request"]["media_type"])
 
+        # On a busy machine a search also shows unsealed entries, which the console lacks.
+        run(CANDOR, "prove", "receipt", str(second["seq"]))
         self.assertIn("are due: 1", self.erase_older_than(20))
         self.assertEqual(stdout_of(CANDOR, "record", "read", str(second["seq"]), "request"), SECOND)
         self.assertNotIn("30 days ago", run(CANDOR, "record", "show", self.case, "--contents"))

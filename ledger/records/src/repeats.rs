@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use candor_ledger::canonical::{Object, Value};
+use candor_ledger::entry::tenant::COMMITMENT_FIELD;
 use candor_ledger::ids::Seq;
 
 use crate::retraction::is_imported;
@@ -16,7 +17,8 @@ use crate::view::Record;
 pub const RECORDS_MAX: usize = 64;
 
 /// The fields that differ from one run to the next.
-const OF_THE_RUN: [&str; 12] = [
+const OF_THE_RUN: [&str; 13] = [
+    COMMITMENT_FIELD,
     field::CANDOR_KEY.name(),
     field::CANDOR_RUN.name(),
     field::CANDOR_UNRETURNED.name(),

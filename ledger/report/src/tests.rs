@@ -53,14 +53,14 @@ const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("records/src/retraction.rs", "0f0222037ba3"),
     ("records/src/review.rs", "7a35e34199f8"),
     ("records/src/schema/types.rs", "4fd523833fab"),
-    ("records/src/timeline", "a75b65c53fb9"),
-    ("records/src/transcript", "8a906c1dbd17"),
+    ("records/src/timeline", "a6fa2537f2dc"),
+    ("records/src/transcript", "ccb9c094dad1"),
     ("records/src/view.rs", "514b7508461e"),
     ("records/src/wire", "d136b10087b5"),
     ("report/src/cases.rs", "845dd45d447a"),
     ("report/src/contents/case.rs", "810987aeb0b7"),
     ("report/src/judge.rs", "559279a17065"),
-    ("report/src/page", "98a75e0192e9"),
+    ("report/src/page", "4003a6376e94"),
 ];
 
 fn path(relative: &str) -> PathBuf {

@@ -80,6 +80,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_request_is_stored_without_its_mcp_servers_token() {
+        let request = RawContent {
+            role: REQUEST_ROLE,
+            media_type: "application/json",
+            bytes: br#"{"tools": [{"authorization": "t0ken"}]}"#,
+        };
+        let (stored, is_complete) =
+            fit_with(vec![request], |bytes| String::from_utf8_lossy(bytes).into());
+        assert_eq!(
+            stored[0].2,
+            r#"{"tools": [{"authorization": "[credential removed]"}]}"#
+        );
+        assert!(is_complete);
+    }
+
+    #[test]
     fn a_streamed_answer_takes_a_tenth_of_its_size_in_the_journal() {
         let head = r#"data: {"id":"chatcmpl-k7q2m9x4","object":"chat.completion.chunk","model":"helper","choices":[{"delta":{"content":"#;
         let events: Vec<_> = (0..300)

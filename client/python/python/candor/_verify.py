@@ -62,7 +62,7 @@ def verify(
         trust: The path of your trust policy. Never use one that came with the file.
         subject: What the file must be about, such as `decision:loan-17`.
         tenant: The tenant that it must be about.
-        require: `complete`, `contents`, or both.
+        require: Any of `complete`, `contents`, `issued` and `dated`.
         request: For a cached result, the path of the JSON body or the prompt that it must answer.
         tenant_key: The path of an auditor's key, which `request` needs if the tenant has keys.
 

@@ -251,10 +251,16 @@ impl Timeline<'_> {
             mark_copies(&case.copies(), &mut chapters);
         }
         if self.revision >= Revision::V4 {
-            let repeats = case
-                .repeats()
-                .into_iter()
-                .map(|(seq, first)| (seq, Some(first)));
+            let mut repeats = case.repeats();
+            if self.revision == Revision::V4 {
+                // Its producers take the commitment for a field in which two decisions differ.
+                for record in case.entries().filter_map(Record::of) {
+                    if record.body.record.get(tenant::COMMITMENT_FIELD).is_some() {
+                        repeats.retain(|seq, first| ![*seq, *first].contains(&record.entry.seq));
+                    }
+                }
+            }
+            let repeats = repeats.into_iter().map(|(seq, first)| (seq, Some(first)));
             mark_copies(&repeats.collect(), &mut chapters);
         }
         if self.revision >= Revision::V5 {

@@ -20,9 +20,9 @@ pub struct Caption {
     pub facts: Vec<String>,
     pub tokens: Option<String>,
     pub warnings: Vec<String>,
-    /// Whether the warnings mean that the answer may lack its end.
+    /// Why the answer may lack its end, if it may.
     #[doc(hidden)]
-    pub may_be_cut: bool,
+    pub cut_by: Option<String>,
 }
 
 /// The captions of a case's records.
@@ -97,7 +97,15 @@ impl Caption {
             warnings.push("the provider's filter stopped the response".to_owned());
         }
 
-        let may_be_cut = !warnings.is_empty();
+        let cut_by = match record.get(field::STATUS) {
+            Some(status @ (Status::Incomplete | Status::Timeout | Status::Error)) => Some(
+                record
+                    .get(field::ERROR_TYPE)
+                    .unwrap_or(status.name())
+                    .to_owned(),
+            ),
+            _ => warnings.last().cloned(),
+        };
         if record.has(field::CONTENTS) {
             warnings.push("too large to be stored completely".to_owned());
         }
@@ -110,7 +118,7 @@ impl Caption {
             facts,
             tokens: tokens.map(|(input, output)| format!("{input} tokens in, {output} out")),
             warnings,
-            may_be_cut,
+            cut_by,
         }
     }
 }

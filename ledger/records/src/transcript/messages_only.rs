@@ -268,7 +268,9 @@ fn reduce(block: &mut Block) -> bool {
             let Some(body) = json::parse(text.as_bytes()).filter(has_unlisted_member) else {
                 return false;
             };
-            let message = body.at("error").text("message").or(body.text("message"));
+            let message = [body.at("error"), &body]
+                .into_iter()
+                .find_map(|holder| holder.at("message").as_str());
             message
                 .unwrap_or("The provider returned an error.")
                 .clone_into(text);
@@ -361,7 +363,7 @@ mod tests {
             turn.blocks = if role == role::REQUEST {
                 let request = content.read_request();
                 [request.settings, request.messages].concat()
-            } else if body.has("error") {
+            } else if body.at("error").is_object() {
                 vec![Block::new(Speaker::Error, Part::Text(text))]
             } else {
                 content.read_response()

@@ -158,13 +158,12 @@ impl ShownContents {
 
 /// Returns the warnings of a turn's caption, such as that its answer lacks its end.
 fn describe_warnings(caption: &Caption) -> Option<String> {
-    let warnings = caption.warnings.join("; ");
-    match (caption.may_be_cut, warnings.is_empty()) {
-        (_, true) => None,
-        (true, _) => Some(format!(
-            "This call did not finish ({warnings}), so any answer may be cut off."
+    match (&caption.cut_by, caption.warnings.as_slice()) {
+        (Some(cause), _) => Some(format!(
+            "This call did not finish ({cause}), so any answer may be cut off."
         )),
-        (false, _) => Some(format!("This record is marked: {warnings}.")),
+        (None, []) => None,
+        (None, warnings) => Some(format!("This record is marked: {}.", warnings.join("; "))),
     }
 }
 
