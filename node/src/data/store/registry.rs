@@ -10,7 +10,8 @@ use tokio::sync::watch;
 
 use super::StoreError;
 
-/// The maximum number of locations recorded. More would add no information.
+/// The maximum number of locations of each kind. One list for all would let damaged values hide a
+/// damaged entry, which must stop the node from signing.
 const DAMAGES_MAX: usize = 64;
 
 /// The error number for an I/O error, on Linux and macOS.
@@ -102,7 +103,8 @@ impl DamageRegistry {
     pub(super) fn put(&self, damage: Damage) -> bool {
         self.0.send_if_modified(|damages| {
             let is_same = |old: &Damage| old.file == damage.file && old.place == damage.place;
-            let is_added = damages.len() < DAMAGES_MAX && !damages.iter().any(is_same);
+            let of_kind = damages.iter().filter(|old| old.kind == damage.kind).count();
+            let is_added = of_kind < DAMAGES_MAX && !damages.iter().any(is_same);
             if is_added {
                 damages.push(damage);
             }
@@ -136,4 +138,28 @@ pub fn ledger_damage(damages: &[Damage]) -> Option<&Damage> {
 pub(super) fn is_unreadable(error: &io::Error) -> bool {
     let kinds = [io::ErrorKind::UnexpectedEof, io::ErrorKind::InvalidData];
     error.raw_os_error() == Some(EIO) || kinds.contains(&error.kind())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_number_of_damaged_values_hides_a_damaged_entry() {
+        let registry = DamageRegistry::new();
+        let damage = |kind: DamageKind, place| Damage {
+            kind,
+            file: kind.as_str().to_owned(),
+            place,
+            problem: String::new(),
+        };
+        for place in 0..1_000 {
+            registry.put(damage(DamageKind::Value, place));
+        }
+        registry.put(damage(DamageKind::Ledger, 7));
+
+        let damages = registry.watch().borrow().clone();
+        assert_eq!(ledger_damage(&damages).map(|found| found.place), Some(7));
+        assert_eq!(damages.len(), DAMAGES_MAX + 1);
+    }
 }
