@@ -3,6 +3,7 @@
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::time::{Duration, Instant};
 
 use candor_gateway::Settings;
 use tokio::process::Command;
@@ -11,6 +12,10 @@ use super::layout;
 
 /// The distance between the default ports of the gateway and the console.
 const PORT_OFFSET: u16 = 10;
+
+/// The pause before a restart. It doubles while the console keeps failing.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+const RESTART_DELAY_MAX: Duration = Duration::from_mins(5);
 
 /// Returns the command for a console on the gateway's host, with the gateway's certificate.
 pub(super) fn command(program: PathBuf, gateway: &Settings) -> Command {
@@ -35,19 +40,33 @@ pub(super) fn command(program: PathBuf, gateway: &Settings) -> Command {
     command
 }
 
-/// Runs the console until the future is dropped. Recording does not depend on it.
+/// Runs the console until the future is dropped, and restarts it if it fails. Recording does not
+/// depend on it, but alerts and scheduled retention do.
 pub(super) async fn run(mut command: Command) {
-    let ended = async {
-        let mut child = command.stdin(Stdio::piped()).kill_on_drop(true).spawn()?;
-        // `wait` would close it.
-        let _stdin = child.stdin.take();
-        child.wait().await
-    };
+    command.stdin(Stdio::piped()).kill_on_drop(true);
+    let mut delay = RESTART_DELAY;
+    loop {
+        let started = Instant::now();
+        let ended = async {
+            let mut child = command.spawn()?;
+            // `wait` would close it.
+            let _stdin = child.stdin.take();
+            child.wait().await
+        };
 
-    match ended.await {
-        // Ctrl-C reaches the console too.
-        Ok(status) if status.success() => {}
-        Ok(status) => tracing::error!("the console ended ({status}); recording continues"),
-        Err(error) => tracing::error!("cannot run the console: {error}"),
+        match ended.await {
+            // Ctrl-C reaches the console too.
+            Ok(status) if status.success() => return,
+            Ok(status) => tracing::error!(
+                "the console ended ({status}), and will be restarted; recording continues"
+            ),
+            Err(error) => tracing::error!("cannot run the console: {error}"),
+        }
+
+        if started.elapsed() > RESTART_DELAY_MAX {
+            delay = RESTART_DELAY;
+        }
+        tokio::time::sleep(delay).await;
+        delay = RESTART_DELAY_MAX.min(delay * 2);
     }
 }
