@@ -259,6 +259,62 @@ async fn the_doctor_waits_for_the_backup_and_a_drill_fails_on_its_damage() {
 }
 
 #[tokio::test]
+async fn a_restore_brings_back_the_owners_files_and_loses_only_the_content_with_a_flipped_bit() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let directory = folder.join("ledger");
+    let (ledger, client) = open(&directory).await;
+    let intact = record(&client, "intact").await.unwrap();
+    let long = "x".repeat(20_000);
+    succeed(
+        folder,
+        &format!("record add damaged --field model=m --field prompt={long}"),
+    );
+    drop(client);
+    ledger.close().await;
+
+    let own = ["app.token", "app.toml", "data/console/secrets/on-call.url"];
+    fs::create_dir_all(directory.join("data/console/secrets")).unwrap();
+    for name in own {
+        fs::write(directory.join(name), name).unwrap();
+    }
+    let anchor = fs::read_to_string(directory.join("anchor.toml")).unwrap();
+    fs::write(
+        directory.join("anchor.toml"),
+        anchor + "\n[backup]\naccept_retained = true\n",
+    )
+    .unwrap();
+    let (mut server, _) = serve(folder, &["--backup", "backup"]).await;
+    wait_until(|| folder.join("backup/manifest").exists()).await;
+    server.signal(Signal::TERM);
+    server.0.wait().unwrap();
+    fs::rename(&directory, folder.join("lost")).unwrap();
+
+    let files = fs::read_dir(folder.join("backup/values")).unwrap();
+    let largest = files
+        .flatten()
+        .max_by_key(|file| file.metadata().unwrap().len())
+        .unwrap()
+        .path();
+    let mut bytes = fs::read(&largest).unwrap();
+    bytes[long.len() / 2] ^= 1;
+    fs::write(largest, bytes).unwrap();
+
+    let restore = "restore backup --key lost/recovery.key";
+    assert!(
+        fail(folder, &format!("{restore} --drill practice"))
+            .contains("as lost: 1, of decision:damaged")
+    );
+    succeed(folder, &format!("{restore} ledger"));
+    for name in own.into_iter().chain([".gitignore"]) {
+        assert!(directory.join(name).exists(), "{name}");
+    }
+    assert!(succeed(folder, "record show damaged").contains("lost-in-restore"));
+    let (_ledger, client) = open(&directory).await;
+    assert_stored(&client, intact, "intact").await;
+}
+
+#[tokio::test]
 async fn the_server_checks_the_host_and_makes_a_backup_that_restores() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();

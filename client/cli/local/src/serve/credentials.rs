@@ -35,9 +35,14 @@ pub(super) fn create_missing() -> anyhow::Result<()> {
     issue_certificates()
 }
 
+/// Keeps Git from offering the directory's keys and tokens for a commit.
+pub(super) fn hide_from_git() -> std::io::Result<()> {
+    file::replace(Path::new(".gitignore"), "*\n")
+}
+
 fn create_ledger_keys() -> anyhow::Result<()> {
     file::sync_directory(Path::new(".."))?;
-    file::replace(Path::new(".gitignore"), "*\n")?;
+    hide_from_git()?;
 
     let log_key = Path::new(layout::LOG_KEY);
     if !log_key.exists() {

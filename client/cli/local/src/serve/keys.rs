@@ -33,7 +33,9 @@ const OTHERS: [&str; 8] = [
 ];
 
 /// Each start writes these anew.
-const DERIVED: [&str; 5] = [
+const DERIVED: [&str; 7] = [
+    candor_admin::service_list::FILE,
+    layout::ADMINISTRATOR_CLIENT,
     layout::ANCHOR_CLIENT,
     layout::CA,
     layout::CERTIFICATE,
@@ -99,6 +101,13 @@ pub(super) fn read_files() -> anyhow::Result<Files> {
         );
     }
 
+    // An application's token and configuration, which no other file names.
+    let is_for_application = |name: &String| {
+        let name = name.trim_start_matches("./");
+        has_ending(name, &[".token", ".toml"]) && !DERIVED.contains(&name)
+    };
+    names.extend(list(Path::new("."))?.into_iter().filter(is_for_application));
+
     // The log keys of a rotation, and the console's own settings and secrets.
     let node_keys = list(&Path::new(layout::NODE_DATA).join("keys"))?;
     names.extend(node_keys.into_iter().filter(|name| name.contains("/log-")));
@@ -114,13 +123,14 @@ pub(super) fn read_files() -> anyhow::Result<Files> {
 
 /// Lists the console's files that the ledger cannot replace.
 pub(super) fn console_settings(directory: &Path) -> io::Result<Vec<String>> {
-    let mut names = list(&directory.join(layout::CONSOLE_DATA))?;
-    names.retain(|name| {
-        [".toml", ".url", ".secret"]
-            .iter()
-            .any(|end| name.ends_with(end))
-    });
+    let console = directory.join(layout::CONSOLE_DATA);
+    let mut names = [list(&console)?, list(&console.join("secrets"))?].concat();
+    names.retain(|name| has_ending(name, &[".toml", ".url", ".secret"]));
     Ok(names)
+}
+
+fn has_ending(name: &str, endings: &[&str]) -> bool {
+    endings.iter().any(|ending| name.ends_with(ending))
 }
 
 fn list(directory: &Path) -> io::Result<Vec<String>> {

@@ -225,6 +225,10 @@ fn require_same_ledger(restored: &Policy) -> anyhow::Result<()> {
 
 /// Moves the built ledger into place.
 fn install(files: &Files) -> anyhow::Result<()> {
+    if !Path::new(".gitignore").exists() {
+        credentials::hide_from_git()?;
+    }
+
     let staging = staging();
     for name in files
         .keys()

@@ -187,17 +187,22 @@ impl Config {
         self.heads.is_some() || self.timestamps.is_some() || self.daily.is_some() || has_index
     }
 
-    fn validate(&self) -> anyhow::Result<()> {
-        ensure!(
-            self.anchors() || self.backup.is_some(),
-            "there is nothing to do: add `[heads]`, `[timestamps]`, `[daily]`, `[index]` or \
-             `[backup]`, as in `candor ops anchor example`"
-        );
+    /// Only the server of a directory can take the backup's location from elsewhere.
+    pub(super) fn require_backup_location(&self) -> anyhow::Result<()> {
         ensure!(
             self.backup
                 .as_ref()
                 .is_none_or(|backup| !backup.to.is_empty()),
             "`[backup]` needs `to`, a directory or a bucket"
+        );
+        Ok(())
+    }
+
+    fn validate(&self) -> anyhow::Result<()> {
+        ensure!(
+            self.anchors() || self.backup.is_some(),
+            "there is nothing to do: add `[heads]`, `[timestamps]`, `[daily]`, `[index]` or \
+             `[backup]`, as in `candor ops anchor example`"
         );
 
         if let Some(listen) = self.listen {
@@ -272,7 +277,9 @@ impl Config {
             resolve_location(&mut daily.to);
         }
         if let Some(backup) = &mut self.backup {
-            resolve_location(&mut backup.to);
+            if !backup.to.is_empty() {
+                resolve_location(&mut backup.to);
+            }
             backup.archive.iter_mut().for_each(resolve_location);
             backup.client.iter_mut().for_each(resolve);
             backup.scratch.iter_mut().for_each(resolve);

@@ -75,6 +75,12 @@ impl DirectoryBackup {
                 backup.client = Some(self.client.clone());
             }
         }
+
+        // The table may only tune a backup that `--backup` sets up, and need not name a client.
+        config.backup.take_if(|backup| backup.to.is_empty());
+        if let Some(backup) = &mut config.backup {
+            backup.client.get_or_insert_with(|| self.client.clone());
+        }
     }
 
     /// Keeps the file current until `stop` completes, and then makes the last copy.

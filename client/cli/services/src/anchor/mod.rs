@@ -42,7 +42,7 @@ pub use service::{run_directory, run_file, run_file_with_backup, run_file_with_d
 /// Checks the text of a configuration, without opening the files that it names.
 #[doc(hidden)]
 pub fn check_config(text: &str) -> anyhow::Result<()> {
-    Config::parse(text).map(drop)
+    Config::parse(text)?.require_backup_location()
 }
 
 /// Returns the location in a configuration file's `[backup]`, if it has one.

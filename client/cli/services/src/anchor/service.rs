@@ -245,6 +245,7 @@ fn start_backup(
     config: &Config,
     directory: Option<&DirectoryBackup>,
 ) -> anyhow::Result<Option<Backup>> {
+    config.require_backup_location()?;
     let resumes = directory.is_some_and(|directory| directory.resumes);
     let owner = directory.map(|directory| Arc::clone(&directory.owner));
     let Some(backup) = &config.backup else {

@@ -62,13 +62,22 @@ pub(super) fn encode_values(values: &[Value]) -> Vec<u8> {
 }
 
 pub(super) fn decode_values(bytes: &Bytes) -> Result<Vec<Value>, Malformed> {
-    decode_list("outputs", bytes, |reader| {
-        let tenant = reader.varint_text()?;
-        let value = reader.varint_bytes()?;
-        Ok(Value {
-            name: (tenant, sha3_256(value)),
-            bytes: bytes.slice_ref(value),
-        })
+    decode_list("outputs", bytes, |reader| read_value(reader, bytes))
+}
+
+/// Reads a damaged file as far as its lengths allow. A changed value gets a name that no entry has.
+pub(super) fn salvage_values(bytes: &Bytes) -> Vec<Value> {
+    let mut reader = Reader::new("outputs", bytes);
+    let _count = reader.varint();
+    std::iter::from_fn(|| read_value(&mut reader, bytes).ok()).collect()
+}
+
+fn read_value(reader: &mut Reader<'_>, file: &Bytes) -> Result<Value, Malformed> {
+    let tenant = reader.varint_text()?;
+    let value = reader.varint_bytes()?;
+    Ok(Value {
+        name: (tenant, sha3_256(value)),
+        bytes: file.slice_ref(value),
     })
 }
 

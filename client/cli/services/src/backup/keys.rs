@@ -93,6 +93,10 @@ impl RecoveryKey {
         // A bucket's lock keeps many older ones.
         for name in names.iter().rev() {
             let read = branch.read(name, |bytes| self.decrypt(&bytes)).await;
+            // The backup deletes superseded sets itself, so an old version of one shows no damage.
+            if !sets.is_empty() {
+                branch.forget_read_from_version(name);
+            }
             sets.extend(catch_damage(read)?.ok());
             sets.dedup();
             if sets.len() == 2 {

@@ -162,6 +162,11 @@ impl Location {
         Ok(Some(names))
     }
 
+    /// Stops counting a file as damaged for having been read from an old version.
+    pub(super) fn forget_read_from_version(&self, name: &str) {
+        locked(&self.from_versions).remove(name);
+    }
+
     /// Returns the damaged files that were read from old versions since the last call.
     pub(super) fn take_read_from_versions(&self) -> Vec<DamagedFile> {
         let read = std::mem::take(&mut *locked(&self.from_versions));

@@ -38,6 +38,7 @@ mod published;
 #[cfg(feature = "server")]
 mod restore;
 #[cfg(feature = "server")]
+mod salvage;
 mod scratch;
 mod state;
 #[cfg(feature = "server")]

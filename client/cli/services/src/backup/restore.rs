@@ -24,7 +24,7 @@ use super::audit::{Audit, NotProved, references};
 use super::branches::Branches;
 use super::checkpoints::{CheckpointReader, ParsedCheckpoint};
 use super::damage::{DamagedFile, catch_damage};
-use super::encoding::{Value, ValueName, decode_values};
+use super::encoding::{Value, ValueName};
 use super::expiry::{Removals, parse_entry};
 use super::holds::held_values;
 use super::later_entries::{EntrySource, LaterEntries};
@@ -32,9 +32,10 @@ use super::location::{EntryReader, Location};
 use super::manifest::{Manifest, Tier};
 use super::node_copy::NodeCopy;
 use super::published::ManifestState;
+use super::salvage::{describe_salvage, load_values};
 use super::state::AuditState;
 use super::surviving::Surviving;
-use super::verify::{read_values, require_absent};
+use super::verify::{read_values, require_absent, settle_absent};
 use super::{Generation, Progress, Summary, tail};
 use crate::human::Count;
 
@@ -42,6 +43,8 @@ use crate::human::Count;
 const CHECKPOINT_BATCH: usize = 1_024;
 /// The same for the entries and values of other copies.
 const ENTRY_BATCH: usize = 4_096;
+/// The subjects of lost values that a warning names.
+const LOST_SUBJECTS_MAX: usize = 20;
 
 /// What [`restore`] restores, and where.
 #[derive(Clone, Copy, Debug)]
@@ -313,18 +316,24 @@ impl<'a> Plan<'a> {
         }
 
         let write = |values: &[Value]| write_values(&mut node, values);
-        let mut outputs =
+        let (mut outputs, corrupt) =
             read_values(&mut expected, location, manifest, size, expired, write).await?;
         let awaited = expected.awaited();
         let mut lost = Vec::new();
         if surviving.size() > size {
             self.write_later_values(&mut node, &mut expected, sources)
                 .await?;
-            lost = write_node_values(&mut node, &mut expected, surviving, &nodes)?;
+            lost = write_node_values(&mut node, &mut expected, surviving.lines()?, &nodes)?;
             outputs += awaited - expected.awaited() - u64::try_from(lost.len())?;
         }
 
         let missing_outputs = match expected.awaited() {
+            _ if !corrupt.is_empty() => {
+                let absent = settle_absent(&mut expected, location, manifest).await?;
+                let damaged = self.find_damaged_values(&mut node, &mut expected, expired, &nodes);
+                lost.extend(damaged.await?);
+                absent
+            }
             // The entries that cannot be read may have erased them.
             count if count == 0 || self.audited_size < manifest.size => count,
             _ => require_absent(&mut expected, location, manifest).await?,
@@ -337,6 +346,7 @@ impl<'a> Plan<'a> {
             is_drill: self.is_drill,
         };
         let unseen = later.unseen();
+        self.warnings.extend(corrupt.iter().map(describe_salvage));
         self.warn_of_losses(&redo, &continuation, sealed, unseen, on_hold.len());
 
         // Its files are in the node's directory.
@@ -490,6 +500,29 @@ impl<'a> Plan<'a> {
         Ok(nodes)
     }
 
+    /// Takes the generation's values that are still awaited from other nodes, and returns the rest.
+    async fn find_damaged_values(
+        &self,
+        node: &mut Restore<RealEnv>,
+        expected: &mut AuditState,
+        expired: &ExpiredSet,
+        nodes: &[NodeCopy],
+    ) -> anyhow::Result<Vec<LostValue>> {
+        let mut lost = Vec::new();
+        let mut reader = self.entries(0..self.generation.entries, expired);
+        while expected.awaited() > 0
+            && let Some(lines) = reader.next().await?
+        {
+            lost.extend(write_node_values(
+                node,
+                expected,
+                lines.iter().map(Ok),
+                nodes,
+            )?);
+        }
+        Ok(lost)
+    }
+
     /// Writes the awaited values that the tail or a newer backup has.
     async fn write_later_values(
         &self,
@@ -516,7 +549,8 @@ impl<'a> Plan<'a> {
                 .iter()
                 .filter(|stored| stored.entries.end > size)
             {
-                write_awaited(decode_values(&location.load(&stored.file).await?)?)?;
+                let (values, _) = load_values(location, &stored.file).await?;
+                write_awaited(values)?;
             }
             for first in tail::after(&location.storage, manifest.size).await?.firsts {
                 let segment = tail::load_after(location, first, manifest.size).await;
@@ -603,8 +637,17 @@ impl<'a> Plan<'a> {
         }
 
         if let count @ 1.. = continuation.lost.len() {
+            let subjects: BTreeSet<_> = continuation
+                .lost
+                .iter()
+                .map(|value| &*value.subject)
+                .collect();
+            let mut named: Vec<_> = subjects.iter().copied().take(LOST_SUBJECTS_MAX).collect();
+            if named.len() < subjects.len() {
+                named.push("and others");
+            }
             self.warnings.push(format!(
-                "contents and outputs that no copy has, and that the node will record as lost: {count}"
+                "contents and outputs that no copy has, and that the node will record as lost: {count}, of {}", named.join(", ")
             ));
         }
         if held > 0 {
@@ -648,16 +691,16 @@ fn write_values(node: &mut Restore<RealEnv>, values: &[Value]) -> anyhow::Result
     Ok(node.save()?)
 }
 
-/// Takes the values that the surviving entries still await from other nodes. Returns the rest.
+/// Takes the values that these entries still await from other nodes. Returns the rest.
 fn write_node_values(
     node: &mut Restore<RealEnv>,
     expected: &mut AuditState,
-    surviving: &Surviving,
+    lines: impl Iterator<Item = std::io::Result<impl AsRef<[u8]>>>,
     nodes: &[NodeCopy],
 ) -> anyhow::Result<Vec<LostValue>> {
     let mut lost = Vec::new();
-    for (count, line) in (1..).zip(surviving.lines()?) {
-        let Some(entry) = parse_entry(&line?)? else {
+    for (count, line) in (1..).zip(lines) {
+        let Some(entry) = parse_entry(line?.as_ref())? else {
             continue;
         };
         for reference in references(&entry) {

@@ -12,10 +12,11 @@ use candor_macros::compiled_once;
 use super::audit::{Audit, NotProved, references};
 use super::branches::Branches;
 use super::damage::{Contradiction, DamagedFile, DamagedManifests};
-use super::encoding::{Value, decode_references, decode_values};
+use super::encoding::{Value, decode_references};
 use super::location::{EntryReader, Location};
 use super::manifest::Manifest;
 use super::published::ManifestState;
+use super::salvage::load_values;
 use super::state::AuditState;
 use super::{Progress, Summary, tail};
 
@@ -115,15 +116,19 @@ pub(super) async fn verify_files(
     let mut expected = audited.values;
     let size = manifest.size;
     let expired = ExpiredSet::default();
-    let outputs = read_values(
-        &mut expected,
-        location,
-        manifest,
-        size,
-        &expired,
-        |_| Ok(()),
-    )
-    .await?;
+    let (outputs, corrupt) =
+        read_values(
+            &mut expected,
+            location,
+            manifest,
+            size,
+            &expired,
+            |_| Ok(()),
+        )
+        .await?;
+    if let Some(damage) = corrupt.into_iter().next() {
+        return Err(damage.into());
+    }
     let missing_outputs = require_absent(&mut expected, location, manifest).await?;
 
     // Loading a file verifies its digest.
@@ -246,7 +251,7 @@ fn stray_value(location: &Location, file: &str) -> Contradiction {
 }
 
 /// Reads the values of the first `size` entries, and passes each awaited one to `each`. Returns their
-/// number. The files may still have the values of the `expired` entries.
+/// number, and the files that are corrupt. The files may still have the values of the `expired` entries.
 pub(super) async fn read_values(
     expected: &mut AuditState,
     location: &Location,
@@ -254,7 +259,8 @@ pub(super) async fn read_values(
     size: u64,
     expired: &ExpiredSet,
     mut each: impl FnMut(&[Value]) -> anyhow::Result<()>,
-) -> anyhow::Result<u64> {
+) -> anyhow::Result<(u64, Vec<DamagedFile>)> {
+    let mut corrupt = Vec::new();
     let mut count = 0;
     for stored in manifest
         .values
@@ -265,22 +271,37 @@ pub(super) async fn read_values(
         let may_have_others =
             stored.entries.end > size || expired.count_in(stored.entries.clone()) > 0;
         let mut awaited = Vec::new();
-        for value in decode_values(&location.load(&stored.file).await?)? {
+        let (values, damage) = load_values(location, &stored.file).await?;
+        for value in values {
             match expected.settle(&value.name)? {
                 Some(true) => awaited.push(value),
                 Some(false) => (),
-                None if may_have_others => (),
+                None if may_have_others || damage.is_some() => (),
                 None => bail!(stray_value(location, &stored.file.name)),
             }
         }
         each(&awaited)?;
         count += u64::try_from(awaited.len())?;
+        corrupt.extend(damage);
     }
-    Ok(count)
+    Ok((count, corrupt))
 }
 
 /// Requires that the backup lists each value that was not found as absent. Returns their number.
 pub(super) async fn require_absent(
+    expected: &mut AuditState,
+    location: &Location,
+    manifest: &Manifest,
+) -> anyhow::Result<u64> {
+    let count = settle_absent(expected, location, manifest).await?;
+    match expected.awaited() {
+        0 => Ok(count),
+        missing => bail!(Contradiction(format!("{missing} outputs are missing"))),
+    }
+}
+
+/// Stops awaiting the values that the backup lists as absent, and returns their number.
+pub(super) async fn settle_absent(
     expected: &mut AuditState,
     location: &Location,
     manifest: &Manifest,
@@ -295,9 +316,5 @@ pub(super) async fn require_absent(
             expected.settle(&reference.name)?;
         }
     }
-
-    match expected.awaited() {
-        0 => Ok(count),
-        missing => bail!(Contradiction(format!("{missing} outputs are missing"))),
-    }
+    Ok(count - expected.awaited())
 }
