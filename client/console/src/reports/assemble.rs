@@ -18,6 +18,7 @@ use candor_ledger::policy::Policy;
 use candor_ledger::rules::roles;
 use candor_ledger::rules::settings;
 use candor_ledger::tree::leaf_hash;
+use candor_ledger::verify::clock::is_well_before;
 use candor_records::findings::UNVERSIONED;
 use candor_report::case_file::CaseTally;
 use candor_report::{Bundle, Completeness, ENTRIES_MAX, Expired, ModelName, Outline, Scope, Span};
@@ -368,7 +369,17 @@ impl Assembler<'_> {
         // A file has room for only so many heads, so they are spread over its entries.
         let room = HEADS_MAX.saturating_sub(proofs.heads.len()).max(1);
         let step = entries.len().div_ceil(room).max(1);
-        let spread: Vec<_> = entries.iter().copied().step_by(step).collect();
+        let mut spread = Vec::new();
+        for seq in entries.iter().step_by(step) {
+            // The head over the last entry is early enough for this one, and for all after it.
+            if proofs.heads.is_empty()
+                || !is_well_before(client.entry(*seq).await?.entry.time, checkpoint.sealed())
+            {
+                break;
+            }
+            spread.push(*seq);
+        }
+
         let tree = Head::of(checkpoint.checkpoint());
         client
             .add_earliest_heads(&mut proofs, &tree, &spread)
