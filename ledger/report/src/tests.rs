@@ -54,7 +54,7 @@ const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("records/src/review.rs", "7a35e34199f8"),
     ("records/src/schema/types.rs", "4fd523833fab"),
     ("records/src/timeline", "a6fa2537f2dc"),
-    ("records/src/transcript", "ccb9c094dad1"),
+    ("records/src/transcript", "cc1f7ca92c62"),
     ("records/src/view.rs", "514b7508461e"),
     ("records/src/wire", "d136b10087b5"),
     ("report/src/cases.rs", "845dd45d447a"),

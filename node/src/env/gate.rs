@@ -39,9 +39,15 @@ impl WriteGate {
         self.is_copy.store(true, Ordering::Relaxed);
     }
 
+    /// Returns whether [`Self::mark_copy`] was called.
+    #[doc(hidden)]
+    pub fn is_copy(&self) -> bool {
+        self.is_copy.load(Ordering::Relaxed)
+    }
+
     /// Returns whether this is a copy that has only been read. An export must keep it so.
     pub(crate) fn is_unwritten_copy(&self) -> bool {
-        self.is_copy.load(Ordering::Relaxed) && !self.is_open()
+        self.is_copy() && !self.is_open()
     }
 
     /// Makes the node ask for the gate to open, as its first write does.

@@ -63,7 +63,12 @@ pub(super) async fn decide(node: &Node) -> anyhow::Result<()> {
         );
     }
     let id = serde_json::to_vec(&DirectoryId::of(Path::new("."))?)?;
-    if fs::read(layout::WRITER).ok().as_ref() != Some(&id) {
+    if node.gate.is_copy() && anchor::has_witnesses(Path::new(layout::ANCHOR_CONFIG)) {
+        // It goes on counting as a copy.
+        warn(
+            "its witnesses are not asked. Only if the original is gone, run `candor serve` on it once",
+        );
+    } else if fs::read(layout::WRITER).ok().as_ref() != Some(&id) {
         file::replace(Path::new(layout::WRITER), id)?;
     }
     file::replace(Path::new(layout::UNFINISHED), "")?;

@@ -57,6 +57,11 @@ pub struct DirectoryBackup {
 
 impl DirectoryBackup {
     pub(super) fn configure(&self, config: &mut Config) {
+        // A witness that has cosigned a copy's history refuses the real ledger for good.
+        if self.gate.is_copy() {
+            config.heads = None;
+        }
+
         let has_own = config
             .backup
             .as_ref()

@@ -60,3 +60,9 @@ pub fn create_head_key(origin: &str, file: &Path) -> anyhow::Result<VerifierKey>
     write_secret(file, &key.to_secret_text())?;
     Ok(key.verifier_key().clone())
 }
+
+/// Returns whether a configuration file names a witness.
+#[doc(hidden)]
+pub fn has_witnesses(config: &Path) -> bool {
+    Config::read(config).is_ok_and(|config| config.heads.is_some())
+}

@@ -8,7 +8,7 @@ use candor_ledger::head::Head;
 
 use super::authority::Authority;
 use super::servers::{is_waived, wait_for_port, witness};
-use crate::common::{KillOnDrop, candor, free_ports, log, output_text};
+use crate::common::{KillOnDrop, candor, free_ports, log, output_text, shell};
 
 fn serve(root: &Path, port: u16) -> KillOnDrop {
     let mut serve = candor(root);
@@ -97,8 +97,13 @@ fn an_added_party_vouches_for_the_next_export_and_is_named_when_it_is_down() {
     assert!(heads.any(|head| head.size < file.evidence.size));
 
     // A directory that closes has its last record cosigned, so its evidence needs no witness later.
+    // A copy must not get there first.
     server.signal(rustix::process::Signal::TERM);
     server.0.wait().unwrap();
+    assert!(shell(root, "cp -a ledger copy").status.success());
+    for _ in 0..2 {
+        assert!(run(0, "record add x --field=model=m --config copy").contains("not asked"));
+    }
     add("loan-2");
     run(0, "verify ledger");
     drop(partner);
