@@ -55,6 +55,9 @@ pub struct AnchorOptions {
     /// Gets the warning that a party did not answer, which is otherwise logged.
     #[doc(hidden)]
     pub on_warning: Option<fn(&str)>,
+    /// Leaves out the earliest heads, for evidence inside a report that has them itself.
+    #[doc(hidden)]
+    pub is_embedded: bool,
 }
 
 /// Proofs about one checkpoint.
@@ -211,9 +214,11 @@ impl Client {
             self.request_or_warn(last, options).await?;
         }
 
-        let ends = [*entries.start(), *entries.end()];
-        self.add_earliest_heads(&mut anchors.proofs, checkpoint, &ends)
-            .await?;
+        if !options.is_embedded {
+            let ends = [*entries.start(), *entries.end()];
+            self.add_earliest_heads(&mut anchors.proofs, checkpoint, &ends)
+                .await?;
+        }
         anchors.proofs.timestamps = self.timestamps(checkpoint, entries).await?;
         Ok(anchors)
     }

@@ -71,10 +71,9 @@ pub(super) async fn fetch(
         } else {
             person::extract(trail.clone(), &shown)?
         };
-        let file = client
-            .anchor_evidence(evidence, &anchor_options())
-            .await?
-            .render();
+        let mut options = anchor_options();
+        options.is_embedded = args.evidence.is_none();
+        let file = client.anchor_evidence(evidence, &options).await?.render();
         if let Some(folder) = &args.evidence {
             write(
                 folder,
