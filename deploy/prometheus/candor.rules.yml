@@ -159,7 +159,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The token file of {{ $labels.instance }} differs from a member's"
-          description: "Give every node the same file. If nobody changed one, read the access trail: docs/operate/access.md."
+          description: "Give every node the same file. If nobody changed one, read the access trail: docs/operate/tenants.md, The access trail."
 
       - alert: CandorQuotaNearlyUsed
         expr: |
