@@ -16,3 +16,4 @@ gateway: {enabled: true, config: "[auth]", extraDnsNames: [ai.example.com], podA
 console: {enabled: true, files: {approvers: anna}, extraArgs: [--bucket=s3://audit/console], env: *env}
 anchor: {enabled: true, envFrom: *envFrom}
 backup: {enabled: true, scratch: {persistentVolumeClaim: {claimName: scratch}}, env: *env, envFrom: *envFrom}
+recovery: {branch: second, generation: 1000000, acceptRecovery: [0a1b, 2c3d], reapplyFrom: [/data/node-1]}

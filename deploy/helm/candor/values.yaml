@@ -200,5 +200,11 @@ recovery:
   pod: 1
   # The backup to restore. Default: that of `backup`.
   from: ""
+  # Its branch, from `candor backup list`. Default: the one that `policy` is for.
+  branch: ""
+  # Its generation, from the same list. Default: the newest, with all that was backed up since.
+  generation: 0
+  # The IDs of earlier restores that `policy` lacks. The Job fails without them, and prints them.
+  acceptRecovery: []
   # Newer sources of erasures and revocations, such as the pod's former directory, /data/node-1.
   reapplyFrom: []

@@ -51,6 +51,15 @@ spec:
             - {{ printf "--from=%s" ($from | default "/backup/candor") | quote }}
             - --folder=/data/node-{{ include "candor.nodeNumber" (list $ $pod) }}
             - --trust=/run/candor/policy/policy
+            {{- with $.Values.recovery.branch }}
+            - {{ printf "--branch=%s" . | quote }}
+            {{- end }}
+            {{- with $.Values.recovery.generation }}
+            - --generation={{ int64 . }}
+            {{- end }}
+            {{- range $.Values.recovery.acceptRecovery }}
+            - {{ printf "--accept-recovery=%s" . | quote }}
+            {{- end }}
             {{- range $.Values.recovery.reapplyFrom }}
             - {{ printf "--reapply-from=%s" . | quote }}
             {{- end }}
