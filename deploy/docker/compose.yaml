@@ -13,14 +13,14 @@ x-service: &service
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
-# Each container sees only its own files from `candor init`, in /run/candor, and keeps its state in /data.
+# Each container sees only its own files from `candor ops init`, in /run/candor, and keeps its state in /data.
 x-node: &node
   <<: *service
-  command: [node, --config, /run/candor/node.toml]
+  command: [ops, node, --config, /run/candor/node.toml]
   depends_on:
     secrets: {condition: service_completed_successfully}
   healthcheck:
-    test: [CMD, candor, health, --config, /run/candor/node.toml]
+    test: [CMD, candor, ops, health, --config, /run/candor/node.toml]
     interval: 5s
     start_period: 1m
 
@@ -66,22 +66,23 @@ services:
     <<: *client
     command: [gateway, --config, /etc/candor/gateway.toml]
     healthcheck:
-      test: [CMD, candor, health, --url, "https://localhost:7480/livez", --ca, /run/candor/ca.crt]
+      test: [CMD, candor, ops, health, --url, "https://localhost:7480/livez", --ca, /run/candor/ca.crt]
       interval: 5s
       start_period: 1m
     ports: ["127.0.0.1:7480:7480"]
     volumes: ["gateway:/data", "gateway-credentials:/run/candor:ro", "./gateway.toml:/etc/candor/gateway.toml:ro"]
   console:
     <<: *client
-    entrypoint: [candor-console]
     command:
+      - ops
+      - console
       - serve
       - --folder=/data/console
       - --listen=0.0.0.0:7490
       - --tls-certificate=/run/candor/tls.crt
       - --tls-key=/run/candor/tls.key
     healthcheck:
-      test: [CMD, candor, health, --url, "https://localhost:7490/readyz", --ca, /run/candor/ca.crt]
+      test: [CMD, candor, ops, health, --url, "https://localhost:7490/readyz", --ca, /run/candor/ca.crt]
       interval: 5s
       # It serves once its replica has caught up.
       start_period: 1h
@@ -91,12 +92,13 @@ services:
     <<: *client
     # It also makes the backup, so that witnesses get only what that holds.
     command:
+      - ops
       - anchor
       - --config=/etc/candor/anchor.toml
       - --default-backup-to=/backup/backup
       - --default-backup-client=/run/candor-backup/client.toml
     healthcheck:
-      test: [CMD, candor, health, --url, "https://localhost:7390/livez", --ca, /run/candor/ca.crt]
+      test: [CMD, candor, ops, health, --url, "https://localhost:7390/livez", --ca, /run/candor/ca.crt]
       interval: 5s
       start_period: 1m
     ports: ["127.0.0.1:7392:7392"]
@@ -129,7 +131,7 @@ services:
     command: [found]
     depends_on: [node-1, node-2, node-3]
 
-  # Any command: docker compose run --rm candor get ...
+  # Any command: docker compose run --rm candor cache get ...
   candor:
     <<: *setup
     entrypoint: [candor]

@@ -1,5 +1,5 @@
-# Settings of the chart. `candor init` writes the Secrets and the values that name them: README.md beside this file
-# shows how.
+# Settings of the chart. `candor ops init` writes the Secrets and the values that name them: README.md beside this
+# file shows how.
 
 # How many nodes. An odd number: three survive the loss of one, five that of two.
 replicas: 3
@@ -21,19 +21,20 @@ image:
 
 # Names of the Secrets, with the files that they hold.
 secrets:
-  # log.key: the ledger's signing keys, from `candor keys generate`.
+  # log.key: the ledger's signing keys, from `candor ops keys generate`.
   logKey: candor-log-key
-  # tokens: the hashed tokens, from `candor keys token`.
+  # tokens: the hashed tokens, from `candor ops keys token`.
   tokens: candor-tokens
   # ca.crt, and without `certificate.perPod` the tls.crt and tls.key that all nodes share.
   tls: candor-tls
-  # ca.crt: a separate CA for client certificates, from `candor certs client-ca`. Default: the nodes' CA.
+  # ca.crt: a separate CA for client certificates, from `candor ops certs client-ca`. Default: the nodes' CA.
   clientCa: ""
   # tenant.key, for the gateway and the console. With "", the nodes can read prompts and responses.
   tenantKey: candor-tenant-key
 
 certificate:
-  # Give each node its own tls.crt and tls.key, from the Secret POD-tls, such as candor-1-tls. `candor init` sets this.
+  # Give each node its own tls.crt and tls.key, from the Secret POD-tls, such as candor-1-tls.
+  # `candor ops init` sets this.
   perPod: false
   # Let cert-manager create those Secrets, `secrets.tls`, and those of the gateway, the console and the anchor.
   create: false
@@ -175,7 +176,7 @@ backup:
   # Its token needs `backup`.
   secret: candor-backup
   # Let the anchor back up continuously, with the `env`, `envFrom`, `serviceAccountName` and extra volumes that are set
-  # here. `candor init` sets this. Without it, or while the anchor is disabled, a CronJob runs on this schedule.
+  # here. `candor ops init` sets this. Without it, or while the anchor is disabled, a CronJob runs on this schedule.
   continuous: false
   schedule: "17 * * * *"
   # How often a run also verifies every file, and how often it rehearses a restore.

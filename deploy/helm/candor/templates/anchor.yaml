@@ -58,7 +58,7 @@ volumes:
 {{- include "candor.checkValues" . }}
 {{- if .Values.anchor.enabled }}
 {{- $ports := dict "index" 7392 }}
-{{- $probe := dict "exec" (dict "command" (list "candor" "health" "--url=http://127.0.0.1:7390/livez")) }}
+{{- $probe := dict "exec" (dict "command" (list "candor" "ops" "health" "--url=http://127.0.0.1:7390/livez")) }}
 {{- if .Values.monitoring.enabled }}
 {{- $_ := set $ports "https" 7390 }}
 {{- $probe = include "candor.client.httpsProbe" . | fromYaml }}
@@ -73,7 +73,7 @@ volumes:
 {{- end }}
 {{ include "candor.client.server" (dict
     "root" . "component" "anchor" "values" $own "mounts" $more.mounts "volumes" $more.volumes
-    "command" (list "candor" "anchor" "--config=/etc/candor/anchor.toml")
+    "command" (list "candor" "ops" "anchor" "--config=/etc/candor/anchor.toml")
     "files" (dict "anchor.toml" (include "candor.anchor.toml" .))
     "ports" $ports "service" "index" "probe" $probe) }}
 {{- end }}

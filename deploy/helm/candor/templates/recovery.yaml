@@ -78,7 +78,7 @@ spec:
       containers:
         - name: recover
           {{- include "candor.container" (list $ $.Values) | nindent 10 }}
-          args: [node, recover, --config=/etc/candor/{{ $node }}.toml{{ if ne $action "inspect" }}, --force-new-cluster{{ end }}]
+          args: [ops, node, recover, --config=/etc/candor/{{ $node }}.toml{{ if ne $action "inspect" }}, --force-new-cluster{{ end }}]
           {{- with $.Values.env }}
           env: {{- toYaml . | nindent 12 }}
           {{- end }}

@@ -39,7 +39,7 @@ spec:
       containers:
         - name: node
           {{- include "candor.container" (list . .Values) | nindent 10 }}
-          args: [node, --config, /etc/candor/$(POD_NAME).toml]
+          args: [ops, node, --config, /etc/candor/$(POD_NAME).toml]
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
