@@ -1,5 +1,5 @@
 # Checks each pull request with what a hosted runner has. `.ci/run` adds the checks that need root, a browser or
-# the outside test data.
+# the outside test data. Only `main` saves compiled dependencies, so that pull requests do not evict them.
 name: ci
 
 on:
@@ -31,8 +31,24 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: cargo fmt --all --check
       - run: cargo clippy --locked --workspace --all-targets -- --deny warnings
+
+  licences-and-workflows:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: .ci/long licences workflow
 
   rust:
     runs-on: ubuntu-24.04
@@ -42,6 +58,9 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: cargo run --locked --config profile.dev.package.validit.debug-assertions=true -- dev --exit
       - run: cargo test --locked --config profile.dev.package.validit.debug-assertions=true --workspace --no-fail-fast
 
@@ -55,6 +74,13 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+      - uses: actions/cache@v4
+        with:
+          path: ~/.cache/candor-ci/tools-*
+          key: tools-ubuntu-24.04-${{ hashFiles('.ci/install', '.ci/*requirements.txt', 'client/*/tests/requirements.txt') }}
       - run: .ci/run python manual gateway
 
   macos:
@@ -65,4 +91,7 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: cargo build --locked --workspace --all-targets
