@@ -11,7 +11,6 @@ import secrets
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timezone
-from decimal import Decimal
 from typing import Any, TypeVar, overload
 
 from candor import _recent
@@ -21,10 +20,10 @@ from candor._candor import Connection, Recorded
 from candor._capture import Capture, check_fields
 from candor._client import Client
 from candor._decision import Content, Decision, Observation, link_to_enclosing
-from candor._destination import Destination
 from candor._models import RecordedModel
 from candor._objects import is_service
 from candor._observe import Observer
+from candor._recorder import Policy, Recorder, number_field
 from candor._requests import Identifier, OwnDigest, Record, format_time, source_id, to_json, to_time
 from candor._retries import Bounded, digest
 from candor._rules import to_rule
@@ -34,17 +33,12 @@ from candor._values import (
     encode,
     encode_plain,
     invalid,
-    simplify,
     to_identifier,
 )
 from candor._warnings import warn
-from candor.errors import CandorError, CandorWarning, FieldError, OutcomeUnknown, SpoolError
+from candor.errors import CandorError, CandorWarning, FieldError, OutcomeUnknown
 
 F = TypeVar("F", bound=Callable[..., Any])
-
-Policy = str | Mapping[str, str]
-
-_RISK_TIERS = ("low", "medium", "high", "critical")
 
 
 @dataclass
@@ -75,7 +69,7 @@ class UnrecordedEntry(AuditEntry):
         return False
 
 
-class AIAuditLogger(Destination):
+class AIAuditLogger(Recorder):
     """Records the decisions of one model version in the ledger.
 
     It uses `client`, or a new `Client()` with the default configuration. With `spool`, a directory
@@ -87,11 +81,6 @@ class AIAuditLogger(Destination):
 
     Without a configuration it can be created and can decorate, but raises `ConfigError` in a call.
     """
-
-    # A logger that an earlier release pickled lacks these.
-    category: str | None = None
-    policy: Policy | None = None
-    purpose: str | None = None
 
     def __init__(
         self,
@@ -113,7 +102,7 @@ class AIAuditLogger(Destination):
         self.model_version = model_version
         self.risk_tier = risk_tier
         self.environment = environment
-        Destination.__init__(self, client, spool)
+        Recorder.__init__(self, client, spool)
 
     def __repr__(self) -> str:
         path = self._spool if self._open_buffer is None else self._open_buffer.spool
@@ -190,7 +179,7 @@ class AIAuditLogger(Destination):
         attempt = earlier or (decision or secrets.token_hex(12), now, latency_ms)
         decision, occurred, latency_ms = attempt
         fields["occurred"] = format_time(occurred)
-        fields.update(_number_field("latency_ms", latency_ms, -math.inf, math.inf))
+        fields.update(number_field("latency_ms", latency_ms, -math.inf, math.inf))
         if deduplicate and store_input and former_data != data:
             former = Record(decision, fields, contents={"input": former_data})
             fields["source_id"] = source_id(former)
@@ -375,54 +364,12 @@ class AIAuditLogger(Destination):
         """The ID, time and latency of each call whose outcome is unknown."""
         return Bounded()
 
-    def _fields(
-        self, trace_id: Any, prediction: Any, confidence: Any, score: Any, review_required: Any
-    ) -> dict[str, Any]:
-        fields = {
-            "trace_id": to_identifier(trace_id, "trace_id"),
-            "model": to_identifier(self.model_id, "model_id"),
-            "model_version": self.model_version,
-            "prediction": prediction,
-            "review_required": _to_flag(review_required),
-            "environment": self.environment,
-            **_risk_field(self.risk_tier),
-            **_number_field("confidence", confidence, 0, 1),
-        }
-        # Even an empty member would change the digest by which `deduplicate` knows older records.
-        if score is not None:
-            fields.update(_number_field("score", score, -math.inf, math.inf))
-        return fields
-
-    def _context(
-        self, category: str | None = None, policy: Policy | None = None, purpose: str | None = None
-    ) -> dict[str, Any]:
-        """Returns those of the three fields that the call or the logger states."""
-        stated = {
-            "category": category or self.category,
-            "policy": policy or self.policy,
-            "purpose": purpose or self.purpose,
-        }
-        return {name: value for name, value in stated.items() if value}
-
     def _new_decision(
         self, store_input: bool, store_output: bool, data: Content | None
     ) -> Decision:
         stored = {"input": store_input, "output": store_output}
         record = functools.partial(self._record, stored)
         return Decision(record, self.buffer is None, data, _linker=self._link)
-
-    def _link(self, decision_ids: list[Identifier], person: Any) -> None:
-        """Names the person of recorded decisions, so that searches and erasures reach them."""
-        links = [Record(case, {"person": person}, kind="person_link") for case in decision_ids]
-        if self.buffer is not None:
-            # The spool may have been closed or filled since it took the decisions.
-            with contextlib.suppress(SpoolError):
-                self.buffer.add_all(links)
-                return
-
-        for outcome in self.client.add_all(links, sealed=False):
-            if isinstance(outcome, CandorError):
-                raise outcome
 
     def _record(self, stored: dict[str, bool], decision: Decision, seen: Observation) -> AuditEntry:
         """Records a decision that has ended. `stored` says which contents to store."""
@@ -536,30 +483,3 @@ def _encode_as_released(value: Any) -> tuple[str, str]:
             with contextlib.suppress(FieldError):
                 hashed = to_json(mapping, sort_keys=True)
     return data, hashlib.sha256(hashed.encode()).hexdigest()
-
-
-def _to_flag(value: Any) -> Any:
-    value = _to_scalar(value, "human_review_required")
-    return bool(value) if value in (0, 1) else value
-
-
-def _to_scalar(value: Any, name: str) -> Any:
-    """Unwraps the arrays of one element that a model returns for a batch of one."""
-    value = simplify(value, name)
-    return _to_scalar(value[0], name) if isinstance(value, list) and len(value) == 1 else value
-
-
-def _risk_field(value: Any) -> dict[str, Any]:
-    """Keeps a tier that the schema does not know, but under a name that reports do not rely on."""
-    value = simplify(value, "risk_tier")
-    tier = value.lower() if isinstance(value, str) else value
-    return {"risk": tier} if tier in _RISK_TIERS else {"raw_risk": value}
-
-
-def _number_field(name: str, value: Any, low: float, high: float) -> dict[str, Any]:
-    """Keeps a number outside the schema's range, but under a name that reports do not rely on."""
-    value = _to_scalar(value, name)
-    if type(value) in (int, float, Decimal):
-        is_in_range = abs(value) != math.inf and low <= value <= high
-        return {name if is_in_range else f"raw_{name}": value}
-    return {name: value}

@@ -11,19 +11,17 @@ import sys
 import traceback
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
 
 from candor._client import Client, DeferredClient
 from candor._columns import check_alignment, to_column
 from candor._decision import Content
+from candor._recorder import Recorder
 from candor._requests import Record
 from candor._rules import Rule, to_rule_name
 from candor._runs import UNRETURNED, Run
 from candor._tables import by_name
 from candor._values import invalid, simplify, to_identifier
-
-if TYPE_CHECKING:
-    from candor._logger import AIAuditLogger
 
 _RECORDED_METHODS = ("predict", "predict_proba", "predict_log_proba", "decision_function")
 
@@ -46,13 +44,19 @@ class RecordedModel:
 
     model: Any
     """The model itself, whose calls are not recorded."""
-    logger: AIAuditLogger
+    logger: Any
+    """The `AIAuditLogger` that wrapped it."""
     store_input: bool
     fields: Mapping[str, Any]
     _rule: Rule | None = None
     _scores_only: bool = False
     last_run: str | None = None
     """The ID by which `Client.retract` finds the records of the last call."""
+
+    @property
+    def _recorder(self) -> Recorder:
+        recorder: Recorder = self.logger
+        return recorder
 
     def __getattr__(self, name: str) -> Any:
         # While it is unpickled, the object has no `model` yet.
@@ -101,7 +105,7 @@ class RecordedModel:
         Raises:
             FieldError: A row is invalid, or its ID has no score of this model. None was added.
         """
-        if self.logger.client.is_disabled:
+        if self._recorder.client.is_disabled:
             return
 
         check_alignment(ids=ids, decisions=decisions)
@@ -121,15 +125,15 @@ class RecordedModel:
                 fields["candor_rule"] = to_rule_name(rule_name)
             records.append(Record(name, fields))
 
-        run = Run(self.logger, records)
+        run = Run(self._recorder, records)
         run.compare()
         self.last_run = run.id
         run.send()
 
     def _find_scores(self, ids: list[str]) -> list[dict[str, Any]]:
-        model = to_identifier(self.logger.model_id, "model_id")
+        model = to_identifier(self._recorder.model_id, "model_id")
         probes = [Record(name, {"model": model}, "inference") for name in ids]
-        precedents = Run(self.logger, probes).find_precedents(are_known=True)
+        precedents = Run(self._recorder, probes).find_precedents(are_known=True)
         if precedents is None:
             return [{} for _ in ids]
 
@@ -152,7 +156,7 @@ class RecordedModel:
         is_anonymous = ids is None and persons is None
         if (
             is_anonymous and _is_called_from(_EVALUATING_MODULES)
-        ) or self.logger.client.is_disabled:
+        ) or self._recorder.client.is_disabled:
             if self._rule is None or not is_label:
                 return getattr(self.model, method)(X, **options)
             result, _ = self._predict(method, is_label, X, options)
@@ -179,7 +183,7 @@ class RecordedModel:
                 contents["output"] = Content.from_value(row["output"], "output")
             records.append(self._to_record(name, fields, contents))
 
-        run = Run(self.logger, records)
+        run = Run(self._recorder, records)
         if ids is not None:
             run.compare()
         # The label of such a model follows its user's threshold.
@@ -255,9 +259,9 @@ class RecordedModel:
 
     def _fields(self, prediction: Any, confidence: Any, score: Any) -> dict[str, Any]:
         # The rows share no trace, which would link the cases of different persons.
-        own = self.logger._fields(None, prediction, confidence, score, None)
+        own = self._recorder._fields(None, prediction, confidence, score, None)
         stated = {name: value for name, value in own.items() if value is not None}
-        return {**self.logger._context(), **self.fields, **stated}
+        return {**self._recorder._context(), **self.fields, **stated}
 
     def _to_record(
         self, decision_id: str, fields: dict[str, Any], contents: dict[str, Content]

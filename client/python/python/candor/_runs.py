@@ -6,18 +6,16 @@ import dataclasses
 import hashlib
 from collections.abc import Sequence
 from datetime import datetime, timedelta, timezone
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from candor import _recent
 from candor._candor import Draft, Recorded
 from candor._decision import link_to_enclosing
+from candor._recorder import Recorder
 from candor._requests import Record, format_time, to_record
 from candor._values import encode, invalid
 from candor._warnings import warn
 from candor.errors import CandorError
-
-if TYPE_CHECKING:
-    from candor._logger import AIAuditLogger
 
 RUN = "candor_run"
 UNRETURNED = "candor_unreturned"
@@ -39,7 +37,7 @@ class Precedent(NamedTuple):
 class Run:
     """The records of one call. Nothing is sent unless all of them are valid."""
 
-    def __init__(self, logger: AIAuditLogger, records: Sequence[Record]) -> None:
+    def __init__(self, logger: Recorder, records: Sequence[Record]) -> None:
         self._logger = logger
         self._connection = logger.client._connection
         self._records = records
