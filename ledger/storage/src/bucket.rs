@@ -198,6 +198,24 @@ impl Bucket {
         Ok(Some(parse_xml::<ErrorBody>(status, &body)?.code))
     }
 
+    /// Deletes an object as a whole. A bucket with versioning keeps it behind a marker.
+    pub(crate) async fn delete(&self, name: &str) -> anyhow::Result<()> {
+        let path = Path::parse(self.object_key(name))?;
+        let (status, _) = self.request(&Method::DELETE, &path, &[], "").await?;
+        ensure!(status.is_success(), "the store responds {status}");
+        Ok(())
+    }
+
+    /// Says until when a version is locked, if it is.
+    pub(crate) async fn describe_lock(&self, version: &Version) -> Option<String> {
+        let path = Path::parse(self.object_key(&version.name)).ok()?;
+        let query = [("retention", ""), ("versionId", version.id.as_str())];
+        let (status, body) = self.request(&Method::GET, &path, &query, "").await.ok()?;
+        let retention: ObjectRetention = parse_xml(status, &body).ok()?;
+        let until: jiff::Timestamp = retention.retain_until_date.parse().ok()?;
+        (until > jiff::Timestamp::now()).then(|| format!("{} {until:.0}", crate::storage::LOCKED))
+    }
+
     /// Returns the retention of an object's current version, if the bucket locks new objects.
     pub(crate) async fn lock(&self, name: &str) -> anyhow::Result<Option<Lock>> {
         if self.default_retention().await?.is_none() {

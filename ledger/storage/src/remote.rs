@@ -178,15 +178,21 @@ impl Versioned {
                 Self::Azure(container) => container.remove(version).await?,
                 Self::S3(bucket) => bucket.remove(version).await?,
             };
-            refusal = refusal.or(code);
+            refusal = refusal.or(code.map(|code| (code, version)));
         }
 
-        Ok(refusal.map(|code| {
-            format!(
-                "the bucket refuses to delete an older version ({code}): it is locked, or the \
-                 permission to delete versions is missing"
-            )
-        }))
+        let Some((code, version)) = refusal else {
+            return Ok(None);
+        };
+        if let Self::S3(bucket) = self
+            && let Some(reason) = bucket.describe_lock(version).await
+        {
+            return Ok(Some(reason));
+        }
+        Ok(Some(format!(
+            "the bucket refuses to delete an older version ({code}): it is locked, or the \
+             permission to delete versions is missing"
+        )))
     }
 
     pub(crate) async fn lock(&self, name: &str) -> anyhow::Result<Option<Lock>> {

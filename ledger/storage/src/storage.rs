@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
+use futures::TryStreamExt as _;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{Error, GetResult, ObjectStore, ObjectStoreExt as _, PutMode, PutResult};
@@ -23,6 +24,15 @@ pub use probe::Probed;
 /// Attempts of a conditional write that collides with another request.
 const CONFLICT_ATTEMPTS: u32 = 5;
 const CONFLICT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The time for which a bucket may be silent. The library's own read timeout also limits the length
+/// of an upload, so it cannot be used.
+const SILENCE_MAX: Duration = Duration::from_mins(1);
+/// The slowest upload that still gets through, in bytes a second.
+const UPLOAD_RATE_MIN: u64 = 100_000;
+
+/// Starts the reason for a version that a lock keeps for a known time.
+pub(crate) const LOCKED: &str = "Object Lock keeps its version until";
 
 /// A local directory or, with the `s3` feature, a bucket.
 #[derive(Debug)]
@@ -89,10 +99,8 @@ impl Storage {
             return Ok(None);
         };
 
-        let bytes = found
-            .bytes()
-            .await
-            .map_err(|error| self.failure("read", file, error))?;
+        let bytes = self.download(found).await;
+        let bytes = bytes.map_err(|error| self.failure("read", file, error))?;
         self.bytes_read.fetch_add(bytes.len().try_into()?, Relaxed);
         Ok(Some(bytes))
     }
@@ -115,7 +123,7 @@ impl Storage {
                 files.with_context(|| format!("cannot list {}", self.describe(folder)))
             }
             #[cfg(feature = "s3")]
-            Kind::Bucket(_) => match self.store.list_with_delimiter(Some(&folder.into())).await {
+            Kind::Bucket(_) => match self.list_bucket(Some(&folder.into())).await {
                 Ok(found) => {
                     let files = found.objects.into_iter();
                     Ok(Some(
@@ -146,7 +154,7 @@ impl Storage {
                     .collect())
             }
             #[cfg(feature = "s3")]
-            Kind::Bucket(_) => match self.store.list_with_delimiter(None).await {
+            Kind::Bucket(_) => match self.list_bucket(None).await {
                 Ok(found) => Ok(found
                     .common_prefixes
                     .into_iter()
@@ -182,11 +190,42 @@ impl Storage {
     /// Writes a file durably unless it exists. Returns whether it was written.
     pub async fn create(&self, file: &str, bytes: Bytes) -> anyhow::Result<bool> {
         self.require_present()?;
-        match self.put(file, bytes, PutMode::Create).await {
-            Ok(()) => Ok(true),
-            Err(Error::AlreadyExists { .. }) => Ok(false),
-            Err(error) => Err(self.failure("write", file, error)),
+        match (
+            self.put(file, bytes.clone(), PutMode::Create).await,
+            &self.kind,
+        ) {
+            (Ok(()), _) => Ok(true),
+            (Err(Error::AlreadyExists { .. }), _) => Ok(false),
+            (Err(_), Kind::Directory(root)) => self.create_under_lock(root, file, bytes).await,
+            #[cfg(feature = "s3")]
+            (Err(error), Kind::Bucket(_)) => Err(self.failure("write", file, error)),
         }
+    }
+
+    /// The library creates a file by a hard link, which exFAT and many shares refuse.
+    async fn create_under_lock(
+        &self,
+        root: &std::path::Path,
+        file: &str,
+        bytes: Bytes,
+    ) -> anyhow::Result<bool> {
+        let directory = std::fs::File::open(root)?;
+        let locked = tokio::task::spawn_blocking(move || directory.lock().map(|()| directory));
+        let context = || format!("cannot write {}", self.describe(file));
+        let _lock = locked.await?.with_context(context)?;
+
+        if root.join(file).try_exists().with_context(context)? {
+            return Ok(false);
+        }
+        self.write(file, bytes).await.map(|()| true)
+    }
+
+    /// Returns whether [`Self::create`] failed because the store has no conditional writes at all.
+    #[doc(hidden)]
+    pub fn lacks_conditional_writes(error: &anyhow::Error) -> bool {
+        let is_declared = matches!(error.downcast_ref(), Some(Error::NotImplemented { .. }));
+        let text = format!("{error:#}");
+        is_declared || text.contains("501 Not Implemented") || text.contains("NotImplemented")
     }
 
     /// Removes a file if it exists. A bucket may keep it as an old version.
@@ -197,10 +236,22 @@ impl Storage {
                 result => result.with_context(|| format!("cannot remove {}", self.describe(file))),
             },
             #[cfg(feature = "s3")]
-            Kind::Bucket(_) => match self.store.delete(&Path::from(file)).await {
-                Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
-                Err(error) => Err(self.failure("remove", file, error)),
-            },
+            Kind::Bucket(remote) => {
+                let path = Path::from(file);
+                let deleted = self.within(SILENCE_MAX, self.store.delete(&path)).await;
+                // The library uses S3's bulk call, which some stores lack.
+                if deleted.is_err()
+                    && let Some(bucket) = remote.s3()
+                    && bucket.delete(file).await.is_ok()
+                {
+                    return Ok(());
+                }
+
+                match deleted {
+                    Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
+                    Err(error) => Err(self.failure("remove", file, error)),
+                }
+            }
         }
     }
 
@@ -225,7 +276,8 @@ impl Storage {
     }
 
     async fn get(&self, file: &str) -> anyhow::Result<Option<GetResult>> {
-        match self.store.get(&Path::from(file)).await {
+        let path = Path::from(file);
+        match self.within(SILENCE_MAX, self.store.get(&path)).await {
             Ok(found) => Ok(Some(found)),
             Err(error @ Error::NotFound { .. }) if !is_missing_bucket(&error) => Ok(None),
             Err(error) => Err(self.failure("read", file, error)),
@@ -235,12 +287,54 @@ impl Storage {
     async fn put(&self, file: &str, bytes: Bytes, mode: PutMode) -> object_store::Result<()> {
         let path = Path::from(file);
         let len = bytes.len().try_into().unwrap_or(u64::MAX);
-        let result = put(&*self.store, &path, bytes, mode).await?;
+        let time = SILENCE_MAX + Duration::from_secs(len / UPLOAD_RATE_MIN);
+        let upload = put(&*self.store, &path, bytes, mode);
+        let result = self.within(time, upload).await?;
 
         self.has_versions
             .fetch_or(result.version.is_some(), Relaxed);
         self.bytes_written.fetch_add(len, Relaxed);
         Ok(())
+    }
+
+    async fn download(&self, found: GetResult) -> object_store::Result<Bytes> {
+        if matches!(self.kind, Kind::Directory(_)) {
+            return found.bytes().await;
+        }
+
+        let mut chunks = found.into_stream();
+        let mut bytes = Vec::new();
+        while let Some(chunk) = self.within(SILENCE_MAX, chunks.try_next()).await? {
+            bytes.extend_from_slice(&chunk);
+        }
+        Ok(bytes.into())
+    }
+
+    /// A list can have many pages.
+    #[cfg(feature = "s3")]
+    async fn list_bucket(
+        &self,
+        folder: Option<&Path>,
+    ) -> object_store::Result<object_store::ListResult> {
+        self.within(SILENCE_MAX * 5, self.store.list_with_delimiter(folder))
+            .await
+    }
+
+    /// Limits the time of a request to a bucket.
+    async fn within<T>(
+        &self,
+        time: Duration,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> object_store::Result<T> {
+        if matches!(self.kind, Kind::Directory(_)) {
+            return request.await;
+        }
+
+        let outcome = tokio::time::timeout(time, request).await;
+        outcome.map_err(|_| Error::Generic {
+            store: "bucket",
+            source: format!("no response within {} s", time.as_secs()).into(),
+        })?
     }
 
     fn failure(&self, action: &str, file: &str, error: Error) -> anyhow::Error {

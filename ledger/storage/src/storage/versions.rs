@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use candor_macros::compiled_once;
 
-use super::{Kind, Storage};
+use super::{Kind, LOCKED, Storage};
 #[cfg(feature = "s3")]
 use crate::{
     bucket::{NO_VERSION, NoVersionList},
@@ -27,6 +27,12 @@ use crate::{
 const PROBE: &str = "probe";
 
 impl Storage {
+    /// Returns whether a reason of [`Self::purge`] or [`Self::overwrite`] is a lock that will end.
+    #[doc(hidden)]
+    pub fn is_known_lock(reason: &str) -> bool {
+        reason.contains(LOCKED)
+    }
+
     /// Returns whether an upload so far was given a version.
     #[doc(hidden)]
     pub fn has_versions(&self) -> bool {
@@ -203,6 +209,9 @@ impl Storage {
                     };
                     if is_current {
                         self.remove(file).await?;
+                    }
+                    if let Some(reason) = bucket.describe_lock(version).await {
+                        return Ok(Some(reason));
                     }
                     return Ok(Some(format!(
                         "the bucket refuses to delete its version ({code}): it is under Object \
