@@ -16,6 +16,7 @@ use crate::ancestry::Ancestry;
 use crate::api_error::{ApiError, ErrorCode};
 use crate::auth::{Authenticator, require_listed};
 use crate::cache::Cache;
+use crate::capacity::{Budget, Workers, parse_bytes_max};
 use crate::config::{AuthSettings, Settings, grace_s};
 use crate::conversation::{Linker, ReferenceResolver};
 use crate::copies::CopyResolver;
@@ -82,7 +83,10 @@ pub(crate) struct Gateway {
     /// One permit for each call that may be in flight.
     pub(crate) permits: Arc<Semaphore>,
     /// One permit for each byte of a request body that may be in memory.
-    pub(crate) buffer: Arc<Semaphore>,
+    pub(crate) buffer: Arc<Budget>,
+    /// The memory for what those bodies are parsed into.
+    pub(crate) parsing: Arc<Budget>,
+    pub(crate) workers: Arc<Workers>,
     follow_ups: mpsc::Sender<FollowUp>,
 }
 
@@ -121,6 +125,9 @@ impl Gateway {
         let http = candor_runtime::client::builder().build();
         // The buffer must have room for one body of the largest size.
         let buffer = config.max_buffered_bytes.max(config.max_body_bytes);
+        let parsing = buffer
+            .saturating_mul(2)
+            .max(parse_bytes_max(config.max_body_bytes));
         Ok(Self {
             routes,
             authenticator: Arc::new(authenticator),
@@ -133,7 +140,9 @@ impl Gateway {
             ancestry: Arc::default(),
             metrics: Arc::default(),
             permits: Arc::new(Semaphore::new(config.max_in_flight)),
-            buffer: Arc::new(Semaphore::new(buffer.min(Semaphore::MAX_PERMITS))),
+            buffer: Arc::new(Budget::new(buffer)),
+            parsing: Arc::new(Budget::new(parsing)),
+            workers: Arc::new(Workers::new()),
             follow_ups,
             client,
             journal,

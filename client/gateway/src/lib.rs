@@ -28,6 +28,7 @@ mod api_error;
 mod auth;
 mod cache;
 mod candidates;
+mod capacity;
 mod config;
 mod conversation;
 mod copies;

@@ -90,12 +90,12 @@ def run(*arguments: str) -> str:
     return result.stdout
 
 
-def new_token(actor: str, tenant: str | None = None, rights: str = "gateway") -> str:
+def new_token(actor: str, tenant: str | None = None, rights: str = "gateway", *limits: str) -> str:
     """Adds a token to the cluster's token file, by default for the tests' own tenant."""
     config, out = Path(os.environ["CANDOR_CONFIG"]), Path(tempfile.mkdtemp()) / "token"
     tenant = tenant or tomllib.loads(config.read_text())["tenant"]
     options = ["--tenant", tenant, "--actor", actor, "--rights", rights, "--out", str(out)]
-    run("keys", "token", "--file", str(config.with_name("tokens")), *options)
+    run("keys", "token", "--file", str(config.with_name("tokens")), *options, *limits)
     return out.read_text().strip()
 
 

@@ -34,7 +34,9 @@ class JsonApi(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls):
+        limited = new_token("api-limited", None, "read,write", "--rate", "2")
         cls.tokens = {actor: new_token(actor, rights=rights) for actor, rights in RIGHTS.items()}
+        cls.tokens["api-limited"] = limited
         cls.upstream, cls.http = Scripted(), httpx.Client(timeout=TIMEOUT_S)
         auth = '[auth]\napi_callers = ["api-*"]\ncallers = ["*"]\ningesters = ["*"]\n'
         # A client takes a node's word that a token is unknown, and each node loads it in its time.
@@ -166,6 +168,29 @@ class JsonApi(unittest.TestCase):
         self.assertEqual({case["records"][0]["fields"]["capture"] for case in cases}, {"sdk"})
         self.assertEqual(fields["person"], cases[0]["records"][0]["fields"]["person"])
         self.assertNotIn("Ann", json.dumps(cases))
+
+    def test_a_request_over_the_rate_limit_gets_429_and_is_not_recorded(self):
+        case = new_id()
+
+        def post(_):
+            headers = {"authorization": f"Bearer {self.tokens['api-limited']}"}
+            body = {"records": [decision(case)]}
+            url = f"{self.root}/candor/v1/records"
+            return self.http.post(url, json=body, headers=headers).status_code
+
+        with ThreadPoolExecutor(20) as pool:
+            statuses = list(pool.map(post, range(20)))
+        self.assertEqual(set(statuses), {201, 429})
+        self.assertEqual(len(self.call("records", decision=case)["records"]), statuses.count(201))
+
+    def test_a_body_that_is_costly_to_parse_is_refused_on_every_route(self):
+        body = '{"model":"m","messages":[' + '{"a":1},' * 500_000 + "{}]}"
+        headers = {"authorization": f"Bearer {self.tokens['api-all']}"}
+        headers["content-type"] = "application/json"
+        for path in ["v1/chat/completions", "v1/ingest/records", "v1/traces", "candor/v1/records"]:
+            response = self.http.post(f"{self.root}/{path}", content=body, headers=headers)
+            self.assertEqual(response.status_code, 413, path)
+            self.assertIn("too many values", response.text)
 
     def test_a_required_field_that_looks_personal_is_not_called_missing(self):
         record = {"subject": new_id(), "kind": "outcome", "fields": {"action": "ann@example.com"}}

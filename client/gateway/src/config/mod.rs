@@ -36,7 +36,8 @@ pub struct Settings {
     pub folder: PathBuf,
     /// The cluster's `client.toml`. Defaults to `$CANDOR_CONFIG`, then `.candor-dev/client.toml`.
     pub client: Option<PathBuf>,
-    /// The maximum size of a request body, in bytes.
+    /// The maximum size of a request body, in bytes. Parsing one may take eight times this, and at
+    /// least 256 MiB, which is about 380,000 small JSON objects.
     #[serde(default = "max_body_bytes", alias = "body_bytes")]
     pub max_body_bytes: usize,
     /// The maximum total size of a request's headers, in bytes.
@@ -45,7 +46,8 @@ pub struct Settings {
     /// The maximum number of concurrent calls. Further calls are rejected.
     #[serde(default = "max_in_flight", alias = "open_calls")]
     pub max_in_flight: usize,
-    /// The maximum total size of the request bodies in memory. Further calls are rejected.
+    /// The maximum total size of the request bodies in memory. Further calls are rejected. Parsing
+    /// them may take twice as much, and calls below 1 MiB have an eighth more of both.
     #[serde(default = "max_buffered_bytes")]
     pub max_buffered_bytes: usize,
     /// The maximum size of the journal. Once it is reached, calls are rejected.

@@ -6,9 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
@@ -20,7 +19,8 @@ use crate::api_error::{ApiError, ErrorCode};
 use crate::gateway::Gateway;
 use crate::journal::PendingRecord;
 use crate::providers::Api;
-use crate::proxy::body::{decompress, read_body};
+use crate::proxy::body::{decompress, read_body, reserve_for_parsing};
+use crate::proxy::parse_cost;
 
 mod call_line;
 mod dead_letters;
@@ -89,7 +89,11 @@ async fn ingest_otlp(
         store_content: gateway.config.store_ingested_content,
     };
     let parse = |body: &[u8]| signal.parse(body, encoding, &context);
-    let ingested = ingest(gateway, signal.name(), request, transport, parse).await?;
+    let cost_of = match encoding {
+        Encoding::Json => parse_cost::of_json,
+        Encoding::Protobuf => parse_cost::of_otlp,
+    };
+    let ingested = ingest(gateway, signal.name(), request, transport, cost_of, parse).await?;
     Ok(signal.reply(&ingested.rejected, encoding))
 }
 
@@ -97,7 +101,15 @@ async fn ingest_otlp(
 pub(crate) async fn litellm(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
     let parse = |body: &[u8]| litellm::parse(body, gateway.config.store_ingested_content);
     json_response(
-        ingest(&gateway, "litellm", request, Transport::Http, parse).await,
+        ingest(
+            &gateway,
+            "litellm",
+            request,
+            Transport::Http,
+            parse_cost::of_json,
+            parse,
+        )
+        .await,
         &BTreeSet::new(),
     )
 }
@@ -108,7 +120,15 @@ pub(crate) async fn records(State(gateway): State<Arc<Gateway>>, request: Reques
     let mut warnings = BTreeSet::new();
     let reads_calls = gateway.config.ingest_lines_as_calls;
     let parse = |body: &[u8]| records::parse(body, policy, reads_calls, &mut warnings);
-    let result = ingest(&gateway, "records", request, Transport::Http, parse).await;
+    let result = ingest(
+        &gateway,
+        "records",
+        request,
+        Transport::Http,
+        parse_cost::of_lines,
+        parse,
+    )
+    .await;
     json_response(result, &warnings)
 }
 
@@ -118,23 +138,38 @@ async fn ingest(
     source: &'static str,
     request: Request,
     transport: Transport,
+    cost_of: fn(&[u8]) -> usize,
     parse: impl FnOnce(&[u8]) -> Result<ParsedBatch, String>,
 ) -> Result<ParsedBatch, ApiError> {
     let (parts, body) = request.into_parts();
-    let body = read_decompressed(gateway, &parts.headers, body, transport).await?;
-    let invalid = |message| ApiError::new(Api::Other, ErrorCode::InvalidBody, message);
-    let mut ingested = parse(&body).map_err(invalid)?;
-    let mut records = std::mem::take(&mut ingested.records);
+    let body = read_body(gateway, Api::Other, &parts.headers, body).await?;
+    let (body, encoding) = payload(&parts.headers, body, transport)?;
     let sender = parts
         .extensions
         .get()
         .and_then(|Sender(actor)| actor.as_deref());
-    for record in &mut records {
-        name_sender(record, sender);
-    }
 
-    let invalid = dead_letters::describe(&gateway.client, &records);
-    ingested.rejected.extend(invalid);
+    let len = encoding.is_none().then_some(body.len());
+    let convert = || {
+        let body = match encoding {
+            Some(encoding) => decompress(gateway, Api::Other, encoding, body)?,
+            None => body,
+        };
+        let body = reserve_for_parsing(gateway, Api::Other, body, cost_of)?;
+        let invalid = |message| ApiError::new(Api::Other, ErrorCode::InvalidBody, message);
+        let mut ingested = parse(&body).map_err(invalid)?;
+        for record in &mut ingested.records {
+            name_sender(record, sender);
+        }
+
+        let invalid = dead_letters::describe(&gateway.client, &ingested.records);
+        ingested.rejected.extend(invalid);
+        Ok::<_, ApiError>((ingested, body))
+    };
+
+    // The body holds the memory of its records until the journal has them.
+    let (mut ingested, _body) = gateway.workers.run(len, convert).await?;
+    let records = std::mem::take(&mut ingested.records);
     if source == Signal::Traces.name() {
         gateway
             .ingest_batches(source, span_batches(records))
@@ -170,14 +205,13 @@ fn name_sender(record: &mut PendingRecord, sender: Option<&str>) {
     }
 }
 
-async fn read_decompressed(
-    gateway: &Gateway,
+/// Returns the payload of a body, with its compression.
+fn payload(
     headers: &HeaderMap,
-    body: Body,
+    body: Bytes,
     transport: Transport,
-) -> Result<Bytes, ApiError> {
-    let body = read_body(gateway, Api::Other, headers, body).await?;
-    let (body, encoding) = match transport {
+) -> Result<(Bytes, Option<&HeaderValue>), ApiError> {
+    Ok(match transport {
         Transport::Http => (body, headers.get(header::CONTENT_ENCODING)),
         Transport::Grpc => {
             let invalid = |message| ApiError::new(Api::Other, ErrorCode::InvalidBody, message);
@@ -188,12 +222,7 @@ async fn read_decompressed(
                 (message, None)
             }
         }
-    };
-
-    match encoding {
-        Some(encoding) => decompress(gateway, Api::Other, encoding, body),
-        None => Ok(body),
-    }
+    })
 }
 
 fn json_response(result: Result<ParsedBatch, ApiError>, warnings: &BTreeSet<String>) -> Response {

@@ -187,7 +187,12 @@ async fn add(call: ApiCall, request: AddRequest) -> Result<AddResponse, Problem>
         return Err(Problem::field("records", problem));
     }
 
-    let (records, mut warnings) = build_all(&call.client, request.records)?;
+    let build = || build_all(&call.client, request.records);
+    let (records, mut warnings) = call
+        .gateway
+        .workers
+        .run(Some(call.body.len()), build)
+        .await?;
     let (status, records) =
         if request.wait || request.evidence || !write::may_journal(&call, &records) {
             let recorded = all_recorded(write::to_ledger(&call, records).await?)?;

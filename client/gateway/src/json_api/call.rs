@@ -11,9 +11,11 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::idempotency::IdempotencyKeys;
 use super::problem::{Code, Problem};
+use super::rates::{Rates, Turn};
 use crate::gateway::Gateway;
 use crate::providers::Api;
-use crate::proxy::body::{discard, read_body};
+use crate::proxy::body::{discard, read_body, reserve_for_parsing};
+use crate::proxy::parse_cost;
 
 /// The largest request body. Parsed JSON takes many times its size.
 pub(super) const MAX_BODY_BYTES: usize = 8 << 20;
@@ -29,12 +31,14 @@ pub(super) struct ApiCall {
     pub(super) body: Bytes,
     path: Option<RawPathParams>,
     _permit: OwnedSemaphorePermit,
+    _turn: Option<Turn>,
 }
 
 impl ApiCall {
     pub(super) async fn admit(
         gateway: Arc<Gateway>,
         keys: Arc<IdempotencyKeys>,
+        rates: &Rates,
         request: Request,
     ) -> Result<Self, Problem> {
         let (mut parts, body) = request.into_parts();
@@ -62,6 +66,9 @@ impl ApiCall {
             return Err(Problem::new(Code::TooLarge, detail));
         }
 
+        let body = reserve_for_parsing(&gateway, Api::Other, body, parse_cost::of_json)?;
+        let turn = rates.admit(&caller)?;
+
         let path = RawPathParams::from_request_parts(&mut parts, &()).await;
         Ok(Self {
             gateway,
@@ -72,6 +79,7 @@ impl ApiCall {
             body,
             path: path.ok(),
             _permit: permit,
+            _turn: turn,
         })
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodFilter, get, on};
 use percent_encoding::percent_decode_str;
@@ -17,6 +17,7 @@ use self::call::ApiCall;
 pub(crate) use self::idempotency::IdempotencyKeys;
 use self::operation::ApiOperation;
 use self::problem::{Code, Problem};
+use self::rates::Rates;
 use crate::gateway::Gateway;
 use crate::proxy::body::discard;
 
@@ -31,12 +32,16 @@ mod idempotency;
 mod openapi;
 mod operation;
 mod problem;
+mod rates;
 mod record;
 mod text;
 mod write;
 
 /// No provider's API has this prefix.
 const PREFIX: &str = "/candor/v1";
+
+/// Says that the backup of a ledger's directory lacks an erasure, a hold or a revocation.
+const BACKUP_HEADER: &str = "x-candor-backup";
 
 fn operations() -> [ApiOperation; 8] {
     [
@@ -60,14 +65,20 @@ pub(crate) fn router(gateway: &Arc<Gateway>, keys: &Arc<IdempotencyKeys>) -> Rou
     let serve_description = get(move || std::future::ready(response.clone()));
     let mut router = Router::new().route(&format!("{PREFIX}/openapi.json"), serve_description);
 
+    let rates = Arc::new(Rates::default());
     for operation in operations {
         let path = format!("{PREFIX}{}", operation.declaration.path);
         let method = MethodFilter::try_from(operation.declaration.method.clone())
             .expect("invariant: the operations use GET and POST");
-        let state = (Arc::clone(gateway), Arc::clone(keys), Arc::new(operation));
+        let state = (
+            Arc::clone(gateway),
+            Arc::clone(keys),
+            Arc::clone(&rates),
+            Arc::new(operation),
+        );
         let handler = move |request: Request| {
-            let (gateway, keys, operation) = state.clone();
-            serve(gateway, keys, operation, request)
+            let (gateway, keys, rates, operation) = state.clone();
+            serve(gateway, keys, rates, operation, request)
         };
         router = router.route(&path, on(method, handler));
     }
@@ -105,19 +116,27 @@ pub(crate) async fn unknown_path(request: Request) -> Response {
 async fn serve(
     gateway: Arc<Gateway>,
     keys: Arc<IdempotencyKeys>,
+    rates: Arc<Rates>,
     operation: Arc<ApiOperation>,
     request: Request,
 ) -> Response {
-    let call = match ApiCall::admit(gateway, keys, request).await {
+    let call = match ApiCall::admit(gateway, keys, &rates, request).await {
         Ok(call) => call,
         Err(problem) => return problem.into_response(),
     };
 
     // A caller that disconnects must not interrupt an erasure, or release a key during its write.
-    match tokio::spawn((operation.handle)(call)).await {
+    let client = call.client.clone();
+    let mut response = match tokio::spawn((operation.handle)(call)).await {
         Ok(result) => result.into_response(),
         Err(_) => Problem::internal().into_response(),
+    };
+
+    if let Some(warning) = client.backup_warning() {
+        let warning = HeaderValue::from_static(warning);
+        response.headers_mut().insert(BACKUP_HEADER, warning);
     }
+    response
 }
 
 #[cfg(test)]

@@ -74,7 +74,11 @@ impl Declaration {
             let response = async move {
                 let input = if has_body {
                     parse_query::<NoParameters>(&call)?;
-                    parse_body(&call.body)?
+                    let len = Some(call.body.len());
+                    call.gateway
+                        .workers
+                        .run(len, || parse_body(&call.body))
+                        .await?
                 } else {
                     parse_query(&call)?
                 };

@@ -2,7 +2,7 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use candor_client::{Error, ErrorCode as NodeErrorCode, Fault};
+use candor_client::{Error, ErrorCode as NodeErrorCode, Fault, LastFailure};
 use candor_records::Violation;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -207,6 +207,11 @@ impl From<Error> for Problem {
                 Code::OutcomeUnknown,
                 "the cluster did not confirm the write: retry with the same `Idempotency-Key`",
             ),
+            // Other programs have used the token's rate up.
+            Error::Unavailable { .. } if is_rate_limited(&error) => (
+                Code::RateLimit,
+                "the token is over its rate limit: retry later",
+            ),
             _ if matches!(error, Error::Unproven { .. }) || error.fault() == Fault::Log => (
                 Code::Unproven,
                 "the cluster's response has no valid proof: see the gateway's log",
@@ -218,6 +223,11 @@ impl From<Error> for Problem {
         tracing::warn!(problem = %error, "a request to the JSON API failed");
         Self::new(code, detail)
     }
+}
+
+fn is_rate_limited(error: &Error) -> bool {
+    let code = error.last_failure().and_then(LastFailure::code);
+    code == Some(NodeErrorCode::RateLimit)
 }
 
 impl From<ApiError> for Problem {

@@ -30,8 +30,9 @@ use crate::credentials::{credentials, is_candor_token};
 use crate::gateway::Gateway;
 use crate::headers::{header_text, parse_decision, parse_persons};
 use crate::providers::{Api, CREDENTIAL_HEADERS};
-use crate::proxy::body::{read_body, reject};
+use crate::proxy::body::{read_body, reject, reserve_for_parsing};
 use crate::proxy::handler::check_headers;
+use crate::proxy::parse_cost;
 use crate::proxy::upstream::end_to_end_headers;
 use crate::route::read_key;
 use crate::trace::traceparent;
@@ -203,7 +204,10 @@ async fn handle(State(mcp): State<Arc<McpRoutes>>, request: Request) -> Response
         Ok(admission) => admission,
         Err(api_error) => return reject(gateway, &parts.headers, body, api_error).await,
     };
-    let body = match read_body(gateway, Api::Other, &parts.headers, body).await {
+    let body = read_body(gateway, Api::Other, &parts.headers, body).await;
+    let body = match body
+        .and_then(|body| reserve_for_parsing(gateway, Api::Other, body, parse_cost::of_json))
+    {
         Ok(body) => body,
         Err(api_error) => {
             gateway.count_rejection(api_error.code);

@@ -157,4 +157,9 @@ impl Api {
             Self::Other => Operation::Unknown,
         }
     }
+
+    /// Returns whether the gateway reads the body of such a request.
+    pub(crate) fn is_parsed(self) -> bool {
+        self.operation() != Operation::Auxiliary
+    }
 }

@@ -1,7 +1,6 @@
 //! Reads and decompresses request bodies within the limits, and discards those of rejected requests.
 
 use std::io::Read as _;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
@@ -12,6 +11,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio_stream::StreamExt as _;
 
 use crate::api_error::{ApiError, ErrorCode};
+use crate::capacity::parse_bytes_max;
 use crate::gateway::Gateway;
 use crate::providers::Api;
 use crate::proxy::encoding::Encoding;
@@ -40,6 +40,18 @@ struct Buffered {
 impl AsRef<[u8]> for Buffered {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
+    }
+}
+
+/// A body with the memory for parsing it.
+struct Reserved {
+    body: Bytes,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Reserved {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
     }
 }
 
@@ -104,7 +116,7 @@ pub(crate) fn decompress(
     let mut buffered = Buffered::default();
     let mut chunk = vec![0; DECODED_CHUNK_BYTES];
 
-    // It does not yield, so that at most one decoder's window for each thread is in memory.
+    // It does not yield, so that at most one decoder's window for each worker is in memory.
     loop {
         let len = decoder.read(&mut chunk).map_err(invalid)?;
         if len == 0 {
@@ -114,6 +126,32 @@ pub(crate) fn decompress(
         let (filled, _) = chunk.split_at(len);
         buffered.push(gateway, api, filled)?;
     }
+}
+
+/// Takes the memory that parsing a body will need, for as long as the result lives.
+pub(crate) fn reserve_for_parsing(
+    gateway: &Gateway,
+    api: Api,
+    body: Bytes,
+    cost_of: fn(&[u8]) -> usize,
+) -> Result<Bytes, ApiError> {
+    let cost = cost_of(&body);
+    let limit = parse_bytes_max(gateway.config.max_body_bytes);
+    if cost > limit {
+        let message = format!(
+            "the request body has too many values: parsing it would take {} MiB, over the limit of \
+             {} (eight times `max_body_bytes`). Send it in smaller parts",
+            cost >> 20,
+            limit >> 20
+        );
+        return Err(ApiError::new(api, ErrorCode::RequestTooLarge, message));
+    }
+
+    let permit = gateway.parsing.take(cost, cost);
+    Ok(Bytes::from_owner(Reserved {
+        body,
+        _permit: permit.ok_or_else(|| memory_is_full(api))?,
+    }))
 }
 
 /// Responds with an error to a request whose body has not been read.
@@ -145,14 +183,10 @@ impl Buffered {
     fn push(&mut self, gateway: &Gateway, api: Api, chunk: &[u8]) -> Result<(), ApiError> {
         check_body_size(gateway, api, self.bytes.len().saturating_add(chunk.len()))?;
 
-        let len = u32::try_from(chunk.len()).unwrap_or(u32::MAX);
-        let permit = Arc::clone(&gateway.buffer)
-            .try_acquire_many_owned(len)
-            .map_err(|_| {
-                let message =
-                    "the gateway's memory for requests (`max_buffered_bytes`) is full: retry later";
-                ApiError::new(api, ErrorCode::TooManyCalls, message)
-            })?;
+        let permit = gateway
+            .buffer
+            .take(chunk.len(), self.bytes.len() + chunk.len());
+        let permit = permit.ok_or_else(|| memory_is_full(api))?;
 
         match &mut self.permit {
             Some(earlier) => earlier.merge(permit),
@@ -161,6 +195,11 @@ impl Buffered {
         self.bytes.extend_from_slice(chunk);
         Ok(())
     }
+}
+
+fn memory_is_full(api: Api) -> ApiError {
+    let message = "the gateway's memory for requests (`max_buffered_bytes`) is full: retry later";
+    ApiError::new(api, ErrorCode::TooManyCalls, message)
 }
 
 fn check_header_size(gateway: &Gateway, api: Api, headers: &HeaderMap) -> Result<(), ApiError> {

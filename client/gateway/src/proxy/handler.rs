@@ -16,10 +16,11 @@ use crate::config::Recording;
 use crate::gateway::Gateway;
 use crate::headers::parse_decision;
 use crate::providers::Api;
-use crate::proxy::body::{CompressedBody, decompress, read_body, reject};
+use crate::proxy::body::{CompressedBody, decompress, read_body, reject, reserve_for_parsing};
 use crate::proxy::call::{Admission, Call};
 use crate::proxy::contents::fit_with;
 use crate::proxy::lookup::look_up;
+use crate::proxy::parse_cost;
 use crate::proxy::respond::{forward, serve_cached};
 use crate::route::{ActiveRoute, is_own_path, stays_below_base};
 use crate::web_page;
@@ -45,7 +46,14 @@ pub(crate) async fn handle(State(gateway): State<Arc<Gateway>>, request: Request
     let disconnected = CancellationToken::new();
     let guard = disconnected.clone().drop_guard();
     let task = tokio::spawn(async move {
-        let call = read_call(&gateway, admission, parts, body, disconnected)
+        let len = content_encoding(&parts.headers)
+            .is_none()
+            .then_some(body.len());
+        let read = || read_call(&gateway, admission, parts, body, disconnected);
+        let call = gateway
+            .workers
+            .run(len, read)
+            .await
             .inspect_err(|api_error| gateway.count_rejection(api_error.code))?;
         serve(gateway, Box::new(call)).await
     });
@@ -85,6 +93,13 @@ fn read_call(
             Err(api_error) if must_read || api_error.code.is_retryable() => return Err(api_error),
             Err(_) => {}
         }
+    }
+
+    // An upload is not parsed, and its bytes would count as structure.
+    let text = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body);
+    let is_json = matches!(text.trim_ascii_start(), [b'{' | b'[', ..]);
+    if is_json && api.is_parsed() {
+        body = reserve_for_parsing(gateway, api, body, parse_cost::of_json)?;
     }
 
     let mut call = Call::new(gateway, admission, parts, body, disconnected);

@@ -11,6 +11,7 @@ mod finish;
 pub(crate) mod handler;
 mod jobs;
 mod lookup;
+pub(crate) mod parse_cost;
 mod respond;
 mod stream;
 mod tools;
