@@ -1,6 +1,7 @@
 //! The client and its builder.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use crate::request::key_ring::KeyRing;
 use crate::request::privacy::TenantKey;
 use crate::transport::checkpoint_store::CheckpointStore;
 use crate::transport::endpoint::Endpoints;
-use crate::transport::inner::Inner;
+use crate::transport::inner::{BACKUP_BEHIND, Inner};
 use crate::transport::outage::Outage;
 use crate::transport::penalty::{EndpointPenalty, Penalties};
 use crate::transport::queue::Queues;
@@ -160,6 +161,14 @@ impl Client {
     #[doc(hidden)]
     pub fn keeps_person_ids(&self) -> bool {
         self.privacy.keeps_person_ids()
+    }
+
+    /// Returns a warning if, at this client's last change, a directory's backup lacked an erasure, a
+    /// legal hold or a revocation.
+    #[doc(hidden)]
+    pub fn backup_warning(&self) -> Option<&'static str> {
+        let is_behind = self.inner.is_backup_behind.load(Ordering::Relaxed);
+        is_behind.then_some(BACKUP_BEHIND)
     }
 
     /// The log's origin (its unique name).
@@ -401,6 +410,7 @@ impl ClientBuilder {
             timeout: self.timeout.unwrap_or(TIMEOUT),
             attempt_timeout: self.attempt_timeout.unwrap_or(ATTEMPT_TIMEOUT),
             penalties: Penalties::default(),
+            is_backup_behind: AtomicBool::new(false),
             misbehaviour: OnceLock::new(),
             env,
         };

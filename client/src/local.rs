@@ -228,6 +228,6 @@ impl Hold {
 }
 
 /// Nobody reads the log of a hidden server, and most programs that open a ledger have none.
-fn warn(warning: &str) {
+pub(crate) fn warn(warning: &str) {
     drop(writeln!(io::stderr(), "{WARNING}{warning}"));
 }

@@ -39,6 +39,11 @@ pub const STUBS: &str = "candor-stubs";
 #[doc(hidden)]
 pub const UNSEALED: &str = "candor-unsealed";
 
+/// Response header of a ledger's directory, with any value: its backup lacks an erasure, a legal hold
+/// or a revocation, although the node has waited for it.
+#[doc(hidden)]
+pub const BACKUP_BEHIND: &str = "candor-backup-behind";
+
 /// Encodes the value of [`KNOWN_WRITES`].
 pub fn known_writes(seqs: impl Iterator<Item = u64>) -> Vec<u8> {
     seqs.flat_map(u64::to_be_bytes).collect()

@@ -37,6 +37,16 @@ Examples:
   candor backup create /backups/candor --config backup.toml
   candor backup create s3://backups/candor --config backup.toml --verify-every 7d --rehearse-every 30d")]
     Create(Box<CreateArgs>),
+    /// Choose the directory that continues the ledger, after a replaced one has come back.
+    ///
+    /// Every other directory of this ledger then records nothing. What was recorded or erased only there
+    /// is not carried over.
+    #[cfg(feature = "server")]
+    Choose {
+        /// Directory of the ledger.
+        #[arg(value_name = "DIR", default_value = owner::DEFAULT_DIRECTORY)]
+        directory: PathBuf,
+    },
     /// Create the recovery key of a ledger's directory. Its backup then holds its keys, encrypted.
     ///
     /// `candor serve --backup` does this for a new backup.
@@ -201,6 +211,8 @@ pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode>
     match command {
         Command::Create(args) => block_on(Box::pin(create(args, output))),
         #[cfg(feature = "server")]
+        Command::Choose { directory } => choose(directory, output),
+        #[cfg(feature = "server")]
         Command::Key { directory } => create_key(directory, output),
         Command::List { backup, branch } => block_on(list(backup, branch.as_deref(), output)),
         Command::Probe(args) => block_on(probe(args, output)),
@@ -309,6 +321,9 @@ async fn list(args: &ListArgs, name: Option<&str>, output: Output) -> anyhow::Re
         let table = table.trim_fmt();
         if status.is_checked_in_shares {
 return format!("{table}\nverified in part: {verified}\nread back in part: {rehearsed}\nfor all of it, run `candor backup verify`");
+}
+if status.is_checked_in_shares {
+    return format!("{table}\nverified in part: {verified}\nsampled, not restored: {rehearsed}");
 }
 format!("{table}\nverified in full: {verified}\nrestored on trial: {rehearsed}")
     })
@@ -473,5 +488,26 @@ fn create_key(directory: &std::path::Path, output: Output) -> anyhow::Result<Exi
             "wrote `{}`: move it off this machine, because no restore works without it",
             file.display()
         )
+    })
+}
+
+#[cfg(feature = "server")]
+fn choose(directory: &std::path::Path, output: Output) -> anyhow::Result<ExitCode> {
+    let rivals = block_on(candor_local::serve::choose(
+        directory,
+        &std::env::current_exe()?,
+    ))?;
+    // Its server brings the backup up to date.
+    crate::common::local_ledger::open_beside(&directory.join("client.toml"))?;
+
+    output.print(json!({ "ended": rivals }), || {
+        let mut lines = vec![format!("`{}` continues the ledger.", directory.display())];
+        for rival in &rivals {
+            lines.push(format!(
+                "This ends {rival}. Repeat here what was recorded or erased only there, and then \
+                 delete its directory."
+            ));
+        }
+        lines.join("\n")
     })
 }

@@ -19,14 +19,19 @@ use crate::common::session::{block_on, read_text};
 /// The records are audited on the way. The directory is then ready for use, and is backed up to a new
 /// branch in the same location. For a cluster, see `candor backup restore`.
 #[derive(Args)]
-#[command(after_help = "\
+#[command(
+    allow_missing_positional = true,
+    after_help = "\
 Examples:
   candor restore /mnt/backups/candor ledger --key recovery.key
-  candor restore s3://backups/candor practice --key recovery.key --drill")]
+  candor restore s3://backups/candor practice --key recovery.key --drill
+  candor restore ledger"
+)]
 pub(crate) struct Arguments {
-    /// Backup directory or bucket.
+    /// Backup directory or bucket. Without it, a damaged directory is rebuilt from all that its own
+    /// files and its backup, if it has one, prove together.
     #[arg(value_name = "LOCATION")]
-    location: String,
+    location: Option<String>,
     /// A new directory, or the ledger's own if it has lost its records or is older than its backup.
     #[arg(value_name = "DIR")]
     directory: PathBuf,
@@ -48,7 +53,7 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
             .with_context(|| format!("`{}` is not a recovery key", path.display()))
     };
     let options = RestoreOptions {
-        location: arguments.location,
+        location: arguments.location.unwrap_or_default(),
         directory: arguments.directory,
         key: arguments.key.map(read_key).transpose()?,
         branch: arguments.branch,
@@ -76,6 +81,7 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
         "entries": summary.entries,
         "sealed": summary.sealed.map(|time| time.to_string()),
         "missing_outputs": summary.missing_outputs,
+        "lost_entries": restored.backup.lost_entries,
         "lost_values": restored.backup.lost_values,
         "recovery": restored.recovery,
         "warnings": warnings,
@@ -106,17 +112,21 @@ fn describe(options: &RestoreOptions, restored: &Restored) -> String {
             "This is a drill. Delete the directory when you are done: no erasure reaches it.",
         );
     } else {
-        text.push("Later records are lost, and so are the calls that still waited in the gateway's journal.");
-        text.push("Repeat any later erasure, legal hold, and revocation of a token or a role. Never use the old directory again.");
+        if !restored.is_rebuilt {
+            text.push("Later records are lost, and so are the calls that still waited in the gateway's journal.");
+            text.push("Repeat any later erasure, legal hold, and revocation of a token or a role.");
+            text.push("With its first change, this directory replaces the old one, which then records nothing after a start. Until then, it asks no witness.");
+        }
         text.push(format_args!(
             "Auditors need the new `{directory}/policy` for new evidence. First copy it to each \
              application that has a configuration of its own, and restart that: its writes otherwise \
              seem to fail."
         ));
-        if restored.backup_problem.is_none() {
+        if let (Some(location), None) = (&restored.location, &restored.backup_problem) {
+            let given = Some(&options.location).filter(|given| !given.is_empty());
             text.push(format_args!(
                 "It is backed up to {} again.",
-                options.location
+                given.unwrap_or(location)
             ));
         }
     }

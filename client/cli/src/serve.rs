@@ -92,10 +92,7 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
 }
 
 fn gateway_url(started: &Started) -> String {
-    match started.gateway.tls {
-        Some(_) => format!("https://{}", started.address),
-        None => format!("http://{}", started.address),
-    }
+    candor_runtime::server::url_of(started.address, started.gateway.tls.is_some())
 }
 
 fn describe(options: &Options, started: &Started) -> String {

@@ -53,8 +53,8 @@ impl ListenArgs {
 
 impl Listener {
     pub(crate) fn url(&self) -> anyhow::Result<String> {
-        let scheme = if self.tls.is_some() { "https" } else { "http" };
-        Ok(format!("{scheme}://{}", self.socket.local_addr()?))
+        let address = self.socket.local_addr()?;
+        Ok(candor_runtime::server::url_of(address, self.tls.is_some()))
     }
 
     /// Serves `app` until `stop` resolves.

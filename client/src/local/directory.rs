@@ -41,6 +41,18 @@ impl LedgerDirectory {
     #[doc(hidden)]
     pub const BACKUP_PROBLEM: &str = "data/backup-problem";
 
+    /// Exists while no person has confirmed the clock after a large step, and says why.
+    #[doc(hidden)]
+    pub const CLOCK_UNCONFIRMED: &str = "data/clock-unconfirmed";
+
+    /// Exists while the console that a server runs keeps failing, and says how.
+    #[doc(hidden)]
+    pub const CONSOLE_PROBLEM: &str = "data/console-problem";
+
+    /// Exists while another directory continues the same ledger, and says what to do.
+    #[doc(hidden)]
+    pub const RIVAL: &str = "data/rival";
+
     /// Marks the temporary copy through which a read-only directory is served.
     #[doc(hidden)]
     pub const READ_ONLY: &str = ".read-only";

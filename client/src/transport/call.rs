@@ -117,6 +117,11 @@ impl Inner {
                 Ok(Err(status)) => AttemptError::from_status(&status, &channel),
                 Ok(Ok(response)) => {
                     let leader = leader_address(&response);
+                    if kind == CallKind::Change {
+                        self.observe_backup(
+                            response.metadata().contains_key(header::BACKUP_BEHIND),
+                        );
+                    }
                     match verify(channel.clone(), id, response.into_inner()).await {
                         Ok(value) => {
                             self.budget.deposit();

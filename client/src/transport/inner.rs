@@ -1,6 +1,7 @@
 //! The state shared by all calls of a client.
 
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -33,6 +34,9 @@ use crate::transport::trust::TrustStore;
 use crate::transport::write_cache::WriteCache;
 use crate::verify::own_entry::RequestContext;
 
+pub(crate) const BACKUP_BEHIND: &str = "the backup does not have the last erasure, legal hold or \
+    revocation yet, so the loss of this machine would undo it: run `candor doctor`";
+
 pub(crate) struct Inner {
     pub(crate) env: Environment,
     pub(crate) endpoints: Endpoints,
@@ -56,6 +60,8 @@ pub(crate) struct Inner {
     pub(crate) timeout: Duration,
     pub(crate) attempt_timeout: Duration,
     pub(crate) penalties: Penalties,
+    /// Whether the last change was told that a directory's backup is behind.
+    pub(crate) is_backup_behind: AtomicBool,
     pub(crate) misbehaviour_dir: PathBuf,
     /// Set once the log is proved to misbehave. Nothing is accepted from it afterwards.
     pub(crate) misbehaviour: OnceLock<Arc<Misbehaviour>>,
@@ -73,6 +79,14 @@ impl Inner {
         match self.misbehaviour.get() {
             None => Ok(()),
             Some(proof) => Err(Error::Misbehaviour(Arc::clone(proof))),
+        }
+    }
+
+    /// Notes what the response to a change says about the backup, and warns once if that is behind.
+    pub(crate) fn observe_backup(&self, is_behind: bool) {
+        let was_behind = self.is_backup_behind.swap(is_behind, Ordering::Relaxed);
+        if is_behind && !was_behind {
+            crate::local::warn(BACKUP_BEHIND);
         }
     }
 

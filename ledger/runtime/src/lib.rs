@@ -30,7 +30,7 @@ mod signal;
 
 pub use backoff::Backoff;
 #[doc(hidden)]
-pub use clock::now;
+pub use clock::{accept_clock, check_clock, now};
 #[doc(hidden)]
 pub use lock::locked;
 #[cfg(feature = "signal")]

@@ -506,7 +506,8 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
         let wall = self.env.system_wall();
         // Unless the clock is simulated, this is the very reading that is checked.
         self.checked_wall = wall.min(self.env.wall());
-        self.inputs.readiness.clock.borrow().may_stamp(now, wall)
+        let was_paused = self.env.gate().is_some_and(WriteGate::was_paused);
+        !was_paused && self.inputs.readiness.clock.borrow().may_stamp(now, wall)
     }
 
     /// Returns the genesis, a tick or an empty closing command, if one is due.

@@ -5,14 +5,36 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
+
+use super::host::Host;
+
+/// A server that has been silent for this long was paused, and may have been replaced meanwhile.
+const PAUSE_MIN: Duration = Duration::from_secs(30);
 
 /// The state that a node and the server around it share. Clones are the same gate.
 #[derive(Clone, Debug, Default)]
 pub struct WriteGate {
     state: watch::Sender<State>,
     is_copy: Arc<AtomicBool>,
+    host: Option<Arc<dyn Host>>,
+    /// When the server last made sure that the node may write. `None` while it does not watch.
+    checked_at: Arc<Mutex<Option<SystemTime>>>,
+    backup: watch::Sender<BackupProgress>,
+}
+
+/// How far the directory's backup is, in entries.
+#[derive(Clone, Copy, Debug, Default)]
+struct BackupProgress {
+    is_configured: bool,
+    held: u64,
+    /// The end of the last entry that a caller has waited for.
+    wanted: u64,
+    /// The same, if that caller got its response before the backup had it.
+    overdue: u64,
 }
 
 /// The states, in the order in which a gate passes them.
@@ -33,6 +55,66 @@ pub(crate) enum State {
 }
 
 impl WriteGate {
+    /// Creates a gate at rest, for the node of this server.
+    pub fn with_host(host: Arc<dyn Host>) -> Self {
+        Self {
+            host: Some(host),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn host(&self) -> Option<&dyn Host> {
+        self.host.as_deref()
+    }
+
+    /// Notes when the server last made sure that the node may write, or that it no longer watches.
+    pub fn set_checked(&self, time: Option<SystemTime>) {
+        *self.checked_at.lock() = time;
+    }
+
+    /// Returns whether the process was paused since then. The node signs nothing until the next check.
+    pub fn was_paused(&self) -> bool {
+        let checked_at = *self.checked_at.lock();
+        checked_at.is_some_and(|time| time.elapsed().is_ok_and(|pause| pause > PAUSE_MIN))
+    }
+
+    /// Notes that the directory has a backup, and that this holds at least so many entries.
+    pub fn set_backed_up(&self, entries: u64) {
+        self.backup.send_modify(|backup| {
+            backup.is_configured = true;
+            backup.held = backup.held.max(entries);
+        });
+    }
+
+    /// Waits until a caller is waiting for the backup.
+    pub async fn backup_wanted(&self) {
+        let is_wanted = |backup: &BackupProgress| backup.wanted > backup.held.max(backup.overdue);
+        drop(self.backup.subscribe().wait_for(is_wanted).await);
+    }
+
+    pub(crate) fn has_backup(&self) -> bool {
+        self.backup.borrow().is_configured
+    }
+
+    /// Returns whether the backup lacks an entry for which a caller has waited in vain.
+    pub(crate) fn is_backup_overdue(&self) -> bool {
+        let backup = *self.backup.borrow();
+        backup.overdue > backup.held
+    }
+
+    /// Waits until the backup holds `size` entries. A backup that is overdue gets no further time.
+    pub(crate) async fn wait_for_backup(&self, size: u64, deadline: tokio::time::Instant) {
+        if !self.is_backup_overdue() {
+            self.backup
+                .send_modify(|backup| backup.wanted = backup.wanted.max(size));
+            let mut backup = self.backup.subscribe();
+            let held = backup.wait_for(|backup| backup.held >= size);
+            drop(tokio::time::timeout_at(deadline, held).await);
+        }
+        self.backup
+            .send_modify(|backup| backup.overdue = backup.overdue.max(size));
+    }
+
     /// Notes that the directory is a copy, whose first entry would start a second history.
     #[doc(hidden)]
     pub fn mark_copy(&self) {

@@ -17,6 +17,8 @@
 
 #[doc(hidden)]
 pub mod gate;
+#[doc(hidden)]
+pub mod host;
 mod objects;
 #[doc(hidden)]
 pub mod offline;

@@ -72,6 +72,10 @@ impl Env for RealEnv {
     }
 
     fn system_wall(&self) -> Micros {
+        if let Some(host) = self.gate().and_then(WriteGate::host) {
+            return host.now().min(Micros::MAX);
+        }
+
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         // A clock before 1970 reads as 1970; the skew check then keeps the node from leading.
         let micros = since.map_or(0, |since| {

@@ -1,8 +1,11 @@
 //! `candor cluster accept-clock`.
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
+use candor_client::LedgerDirectory;
 use candor_ledger::escape::escaped;
+use candor_storage::file::parent;
 use serde_json::json;
 
 use super::Cluster;
@@ -10,11 +13,25 @@ use crate::common::output::{Lines, Output};
 
 /// Sends the request to every member directly, because a cluster with wrong clocks may have no
 /// leader.
-pub(super) async fn accept(cluster: &Cluster, output: Output) -> anyhow::Result<ExitCode> {
+pub(super) async fn accept(
+    cluster: &Cluster,
+    config: Option<PathBuf>,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
     let members = cluster.status().await?.members;
     let mut fields = Vec::new();
     let mut text = Lines::default();
     let mut code = ExitCode::SUCCESS;
+
+    // The server of a directory follows this file.
+    let marker = config.map(|config| parent(&config).join(LedgerDirectory::CLOCK_UNCONFIRMED));
+    if let Some(marker) = marker.filter(|marker| marker.exists()) {
+        std::fs::remove_file(marker)?;
+        let message = "the clock is confirmed, and scheduled retention and expiry go on";
+        return output.print(json!({ "nodes": [], "confirmed": true }), || {
+            message.to_owned()
+        });
+    }
 
     for node in members.into_iter().filter_map(|member| member.node) {
         let id = node.node_id;

@@ -171,12 +171,13 @@ Example:
 
 /// Runs `candor cluster`.
 pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCode> {
+    let connection = arguments.cluster.connection();
     let cluster = arguments.cluster.resolve()?;
     let command = arguments.command;
 
     session::block_on(async {
         match command {
-            Command::AcceptClock => clock::accept(&cluster, output).await,
+            Command::AcceptClock => clock::accept(&cluster, connection.file().ok(), output).await,
             Command::Add { new } => add::add(&cluster, &new, output).await,
             Command::Init {
                 policy_out,
@@ -363,8 +364,9 @@ impl ClusterFlags {
         };
         let nodes = match self.nodes {
             nodes if nodes.is_empty() => {
-                let settings = connection.file().context("no --node given")?;
-                candor_client::Connection::read(&settings)?.endpoints
+                candor_client::owner::find_config(connection.config.as_deref())
+                    .context("no --node given")?;
+                candor_client::Connection::read(&connection.file()?)?.endpoints
             }
             nodes => nodes,
         };

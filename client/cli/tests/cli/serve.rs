@@ -300,6 +300,12 @@ async fn a_restore_brings_back_the_owners_files_and_loses_only_the_content_with_
     bytes[long.len() / 2] ^= 1;
     fs::write(largest, bytes).unwrap();
 
+    let entries = fs::read_dir(folder.join("backup/entries"))
+        .unwrap()
+        .next()
+        .unwrap();
+    flip_a_bit(&entries.unwrap().path(), |_| 100);
+
     let restore = "restore backup --key lost/recovery.key";
     assert!(
         fail(folder, &format!("{restore} --drill practice"))
@@ -312,6 +318,121 @@ async fn a_restore_brings_back_the_owners_files_and_loses_only_the_content_with_
     assert!(succeed(folder, "record show damaged").contains("lost-in-restore"));
     let (_ledger, client) = open(&directory).await;
     assert_stored(&client, intact, "intact").await;
+}
+
+/// Returns a closed ledger with a backup and one record, and moves its recovery key out.
+async fn start_backed_up(folder: &Path) {
+    let (mut server, _) = serve(folder, &["--backup", "backup"]).await;
+    succeed(
+        folder,
+        "record add first --field model=m --field prompt=owes-4711",
+    );
+    server.signal(Signal::TERM);
+    assert!(server.0.wait().unwrap().success());
+    fs::rename(
+        folder.join("ledger/recovery.key"),
+        folder.join("recovery.key"),
+    )
+    .unwrap();
+}
+
+#[tokio::test]
+async fn a_replaced_directory_stops_at_the_first_change_in_its_successor_until_it_is_chosen() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let rename = |from: &str, to: &str| fs::rename(folder.join(from), folder.join(to)).unwrap();
+    let doctor = "doctor --skip anchor,witnesses,services,disk --config";
+    let is_in_backup = || {
+        succeed(
+            folder,
+            "restore backup drill --key recovery.key --drill --branch main",
+        );
+        let shown = succeed(folder, "record show first --contents --config drill");
+        fs::remove_dir_all(folder.join("drill")).unwrap();
+        shown.contains("owes-4711")
+    };
+    start_backed_up(folder).await;
+
+    rename("ledger", "down");
+    succeed(folder, "restore backup new --key recovery.key");
+    rename("down", "ledger");
+    succeed(folder, "record show first --contents --config new");
+    succeed(folder, "record add while-only-read --field model=m");
+
+    succeed(
+        folder,
+        "erase first --reason gdpr-17 --approver dpo --yes --config new",
+    );
+    assert!(fail(folder, "record add fork --field model=m").contains("candor backup choose"));
+    for directory in ["ledger", "new"] {
+        assert!(fail(folder, &format!("{doctor} {directory}")).contains("candor backup choose"));
+    }
+
+    // A directory of an earlier release goes on, but keeps the erased prompt to itself.
+    fs::remove_file(folder.join("ledger/services/one-writer")).unwrap();
+    let (mut server, _) = serve(folder, &[]).await;
+    server.signal(Signal::TERM);
+    server.0.wait().unwrap();
+    assert!(!is_in_backup());
+
+    assert!(succeed(folder, "backup choose ledger").contains("This ends the branch"));
+    succeed(folder, &format!("{doctor} ledger"));
+    assert!(is_in_backup());
+    assert!(
+        fail(folder, "record add fork --field model=m --config new").contains("chosen another")
+    );
+}
+
+fn flip_a_bit(path: &Path, offset: impl FnOnce(&[u8]) -> usize) {
+    let mut bytes = fs::read(path).unwrap();
+    let offset = offset(&bytes);
+    bytes[offset] ^= 1;
+    fs::write(path, bytes).unwrap();
+}
+
+#[tokio::test]
+async fn a_directory_heals_from_its_backup_and_is_rebuilt_with_or_without_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let node = folder.join("ledger/data/node");
+    let entries = node.join("ledger/entries/000000000000.jsonl");
+    let at =
+        |word: &'static str| move |bytes: &[u8]| String::from_utf8_lossy(bytes).find(word).unwrap();
+    let shows_prompt = || succeed(folder, "record show first --contents").contains("owes-4711");
+    start_backed_up(folder).await;
+
+    flip_a_bit(&entries, at("first"));
+    assert!(shows_prompt());
+    succeed(folder, "verify ledger/data/node --trust ledger/policy");
+
+    // Each copy has an entry that the other has lost, to more than one bit.
+    let files = fs::read_dir(folder.join("backup/entries")).unwrap();
+    let oldest = files.map(|file| file.unwrap().path()).min().unwrap();
+    for (file, word) in [
+        (&oldest, "genesis"),
+        (&oldest, "origin"),
+        (&entries, "first"),
+        (&entries, "prompt"),
+    ] {
+        flip_a_bit(file, at(word));
+    }
+    assert!(succeed(folder, "restore ledger").contains("is corrupt"));
+    assert!(shows_prompt());
+
+    fs::rename(folder.join("backup"), folder.join("away")).unwrap();
+    let held = succeed(folder, "hold set first --approver legal");
+    assert!(held.contains("the backup does not have"), "{held}");
+
+    fs::remove_file(folder.join("ledger/data/backup.toml")).unwrap();
+    let segments = fs::read_dir(node.join("raft"))
+        .unwrap()
+        .map(|file| file.unwrap().path());
+    for file in segments {
+        fs::write(file, [1; 8_192]).unwrap();
+    }
+    assert!(fail(folder, "record find").contains("run `candor restore"));
+    succeed(folder, "restore ledger");
+    assert!(shows_prompt());
 }
 
 #[tokio::test]

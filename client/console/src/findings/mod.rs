@@ -208,7 +208,7 @@ impl Monitor {
     }
 
     /// Returns the URL that messages link to: the configured one, or else the listener's.
-    fn console_url(&self) -> String {
+    pub(crate) fn console_url(&self) -> String {
         self.settings()
             .address
             .clone()

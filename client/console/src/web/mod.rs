@@ -11,7 +11,7 @@ use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::{from_fn, from_fn_with_state, map_response};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
-use candor_client::{Client, Poller, Story};
+use candor_client::{Client, LedgerDirectory, Poller, Story};
 use candor_ledger::time::Micros;
 use candor_runtime::now;
 use candor_storage::volume::VolumeMeter;
@@ -211,6 +211,13 @@ pub(crate) async fn serve(
         None => eprintln!("console     open {url}/ and sign in with a token"),
     }
 
+    let public = console.monitor.console_url();
+    if let Some(code) = console.sessions.link()
+        && public != url
+    {
+        eprintln!("            or {public}/sign-in?code={code}");
+    }
+
     let mut background = start_background(&console, bucket);
     listener.serve(app(&console), stop).await;
     // A long read cannot be cancelled, and all writes are atomic.
@@ -222,7 +229,7 @@ fn start_background(console: &Arc<Console>, bucket: Option<Uploader>) -> JoinSet
     let mut background = JoinSet::new();
     background.spawn(tasks::follow_schedule(Arc::clone(console)));
     background.spawn(Arc::clone(console).follow());
-    background.spawn(people::invitation::discard_expired(console.folder.clone()));
+    background.spawn(people::invitation::discard_expired(Arc::clone(console)));
     if let Some(bucket) = bucket {
         background.spawn(Arc::clone(console).upload(bucket));
     }
@@ -362,6 +369,12 @@ impl Console {
     /// Returns the approvers of the settings, or else of the file.
     fn approvers(&self) -> anyhow::Result<Vec<String>> {
         crate::governance::approvers(&*self.replica.settings()?, &self.folder)
+    }
+
+    /// Returns why nothing may be destroyed on a schedule now, if the clock is in doubt.
+    fn clock_doubt(&self) -> Option<String> {
+        let directory = candor_storage::file::parent(&self.config);
+        std::fs::read_to_string(directory.join(LedgerDirectory::CLOCK_UNCONFIRMED)).ok()
     }
 
     fn health(&self) -> Health {

@@ -137,6 +137,13 @@ impl Submission {
         let console = Arc::clone(console);
         let client = self.user.client.clone();
         let task = tokio::spawn(async move {
+            let change = async {
+                let mut outcome = change.await?;
+                if let Some(warning) = client.backup_warning() {
+                    outcome.details.push(("Backup", vec![warning.to_owned()]));
+                }
+                anyhow::Ok(outcome)
+            };
             submitted.outcome.get_or_try_init(|| change).await?;
             let wait = tokio::time::timeout(REPLICATION_WAIT, wait_for_replica(console, client));
             let is_behind = !matches!(wait.await, Ok(Ok(())));

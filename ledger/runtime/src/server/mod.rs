@@ -196,6 +196,19 @@ async fn until_idle(mut versions: watch::Receiver<Version>) {
     }
 }
 
+/// Returns the URL by which people reach a listener. One on all addresses gets the machine's name.
+#[doc(hidden)]
+pub fn url_of(address: std::net::SocketAddr, has_tls: bool) -> String {
+    let scheme = if has_tls { "https" } else { "http" };
+    if !address.ip().is_unspecified() {
+        return format!("{scheme}://{address}");
+    }
+
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname");
+    let name = name.as_deref().map_or("localhost", str::trim);
+    format!("{scheme}://{name}:{}", address.port())
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]

@@ -366,7 +366,7 @@ impl<E: Env> Api<E> {
     ) -> Result<AcceptClockResponse, ApiError> {
         let step_ms = self.cluster.accept_clock();
         if let Some(step_ms) = step_ms {
-            tracing::warn!(step_ms, "an operator accepted a step of the wall clock");
+            tracing::warn!(step_ms, "a step of the wall clock was accepted");
             let now = self.cluster.env.wall();
             self.trail
                 .count("clock_accepted", Some(&call.principal), "accept_clock", now);

@@ -21,6 +21,7 @@ mod cache;
 pub mod call;
 mod cluster;
 mod convert;
+mod directory;
 mod erasure;
 mod expiry;
 mod expiry_status;
@@ -414,7 +415,7 @@ impl<E: Env> Api<E> {
     /// Counts and logs an error, and converts it to a status.
     fn reject(&self, error: ApiError) -> Status {
         self.record_error(&error);
-        error.into()
+        self.with_remedy(error).into()
     }
 
     /// Counts and logs an error returned to a caller, over gRPC or HTTP.
@@ -466,7 +467,11 @@ impl<E: Env> Service<E> {
         // The handler consumes the message, which may still have to be forwarded.
         let copy = message.clone();
         let error = match run(api, &call, message).instrument(span.clone()).await {
-            Ok(reply) => return Ok(Response::new(reply)),
+            Ok(reply) => {
+                let mut response = Response::new(reply);
+                api.add_backup_header(response.metadata_mut());
+                return Ok(response);
+            }
             Err(error) => error,
         };
 

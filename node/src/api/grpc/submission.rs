@@ -259,6 +259,9 @@ impl<E: Env> Api<E> {
             ledger_time,
         };
         self.fetch_archived(call, &mut submitted).await?;
+        if let Some(line) = &submitted.line {
+            self.wait_for_backup(call, line).await;
+        }
         Ok(submitted)
     }
 

@@ -4,6 +4,7 @@
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::tree::{NodeHash, verify_consistency};
 
+use super::backup::Replacements;
 use super::{Pass, Verifier};
 use crate::cluster::peers::{FETCH_TIMEOUT, PAGE_BYTES, Source};
 use crate::data::store::{Mismatch, ScanCursor, StoreError};
@@ -21,7 +22,7 @@ const TREE_BYTES_PER_STEP: usize = 4_096 * 64;
 enum EntrySource {
     /// The local files, until they are inconsistent.
     Local,
-    /// Peers, with each page verified against the signed root.
+    /// Peers, with each page verified against the signed root, or else the backup.
     Peers,
 }
 
@@ -70,6 +71,7 @@ impl<E: Env> Verifier<E> {
         };
 
         let env = &self.cluster.env;
+        let mut replacements = Replacements::default();
         while walk.size() < pass.size {
             pass.bookmark
                 .save_if_due(env.disk(), walk.size(), env.monotonic());
@@ -102,7 +104,13 @@ impl<E: Env> Verifier<E> {
                 }
             }
 
-            let Some(next) = self.repair_from_peers(pass, &walk, until).await? else {
+            let mut next = self.repair_from_peers(pass, &walk, until).await?;
+            if next.is_none() {
+                next = self
+                    .continue_from_backup(&walk, until, own.as_deref(), &mut replacements)
+                    .await;
+            }
+            let Some(next) = next else {
                 self.repairer
                     .report_mismatches(&walk, own.as_deref(), until);
                 return Ok(false);
@@ -111,7 +119,9 @@ impl<E: Env> Verifier<E> {
         }
 
         let matches_root = walk.root() == pass.root;
-        if !matches_root {
+        if matches_root {
+            self.replace(pass, &replacements)?;
+        } else {
             // Only a comparison with a peer can locate the bad entry. Until then, all entries are
             // suspect.
             let mismatch = Mismatch {

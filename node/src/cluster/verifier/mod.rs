@@ -4,7 +4,7 @@
 //! tree, and compares entries, offsets and tree nodes with it. It then checks the stubs, the notes,
 //! the value of every result, and the files that no peer has (`local`). Damaged data is fetched from
 //! a peer and accepted only if it is consistent with the signed root, so neither the local files nor
-//! the peer are trusted.
+//! the peer are trusted. The single node of a ledger's directory uses its backup in the same way.
 //!
 //! Files that agree with each other but not with that root, as after someone edits an entry and all
 //! hashes above it, are detected at the end of the walk. A second walk then fetches every entry
@@ -18,6 +18,7 @@
 //! [`crate::cluster::monitors::integrity`] keeps this node from leading, sealing and cosigning. A
 //! pass that ends without remaining damage clears it.
 
+mod backup;
 mod ledger;
 mod local;
 mod stubs;
@@ -40,6 +41,7 @@ use crate::config::{ValuesSection, VerifierSection};
 use crate::data::store::{Damage, DamageKind, Repairer, StoreError};
 use crate::data::wal::EXIT_DISK;
 use crate::env::Env;
+use crate::env::host::Host;
 
 /// The file with the position of a pass that has not ended.
 const BOOKMARK: &str = "verifier-position";
@@ -107,11 +109,16 @@ impl<E: Env> Verifier<E> {
             }
 
             let known = damages.borrow_and_update().clone();
-            retry_delay = match self.pass(&known).await {
+            let outcome = self.pass(&known).await;
+            if let Some(host) = self.host() {
+                host.report_damage(!matches!(outcome, Ok(0)));
+            }
+            retry_delay = match outcome {
                 Ok(0) => RETRY_DELAY,
                 Ok(unrepaired) => {
                     tracing::error!(
                         left = unrepaired,
+                        remedy = self.host().map(Host::remedy),
                         "some damage is not repaired; the next pass will retry"
                     );
                     retry_delay.saturating_mul(2)
@@ -240,7 +247,7 @@ impl<E: Env> Verifier<E> {
                 return Ok(true);
             }
         }
-        Ok(false)
+        self.repair_note_from_backup(size).await
     }
 
     fn count_repair(&self, pass: &mut Pass) {

@@ -95,10 +95,9 @@ impl<E: Env> Verifier<E> {
         let wanted = missing.len();
         let missing = if self.config.heal && wanted > 0 {
             let sources = self.sources();
-            self.cluster
-                .peers
-                .fetch_missing_values(&sources, missing, &self.repairer)
-                .await?
+            let peers = &self.cluster.peers;
+            let missing = peers.fetch_missing_values(&sources, missing, &self.repairer);
+            self.fetch_values_from_backup(missing.await?).await?
         } else {
             missing
         };

@@ -44,6 +44,8 @@ pub(super) async fn check(
     installation: &Installation<'_>,
     location: Option<&str>,
 ) -> anyhow::Result<Vec<Finding>> {
+    // The nodes are not told how large it is.
+    let mut is_sampled = None;
     let (name, times) = match location {
         Some(location) => {
             let read = async {
@@ -65,6 +67,7 @@ pub(super) async fn check(
                 return Ok(vec![Check::Backup.failed(message, action)]);
             }
 
+            is_sampled = Some(status.is_checked_in_shares);
             let times = BackupTimes {
                 created: status.created,
                 verified: status.verified,
@@ -84,6 +87,17 @@ pub(super) async fn check(
         return Ok(vec![Check::Backup.unknown(message, action)]);
     }
 
+    let (rehearsed, remark) = match is_sampled {
+        Some(false) => ("restored on trial", ""),
+        Some(true) => (
+            "sampled",
+            " (it is too large for a scheduled restore, so plan a drill)",
+        ),
+        None => (
+            "read back on schedule",
+            " (`--backup LOCATION` tells whether all of it)",
+        ),
+    };
     let routines = [
         Routine {
             verb: "updated",
@@ -102,10 +116,10 @@ pub(super) async fn check(
             action: "run `candor backup create` with `--verify-every 7d`: docs/operate/backup.md",
         },
         Routine {
-            verb: "restored on trial",
+            verb: rehearsed,
             last_done: times.rehearsed,
             age_max: REHEARSED_WITHIN,
-            remark: " (only a part, if it exceeds 64 MiB)",
+            remark,
             status_if_overdue: Status::Warning,
             action: "run `candor backup create` with `--rehearse-every 30d`: docs/operate/backup.md",
         },

@@ -1,14 +1,18 @@
-//! The check that the newest records of a ledger's directory can be restored.
+//! The checks of a ledger's directory, and the remedies that its server names too.
 
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::Context as _;
 use candor_client::LedgerDirectory;
-use candor_services::backup::{self as stored, Location};
-use tokio::time::{Instant, sleep};
+use candor_client::owner::CONSOLE_DATA;
+use candor_services::backup::{self as stored, Location, Rival, Standing};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::report::{Check, Finding, Status};
-use super::{Installation, age, backup, format_roughly, now};
+use super::{Installation, age, backup, format_roughly, nodes, now};
+use crate::init::quoted;
 
 /// The age up to which the check waits for a record. A continuous backup has it within seconds.
 const LAG_MAX: Duration = Duration::from_mins(1);
@@ -22,13 +26,129 @@ pub struct Directory {
     /// The location that it is backed up to.
     pub backup: Option<String>,
     pub has_recovery_key: bool,
+    pub stops_for_successor: bool,
+    /// The paths that are neither in the backup nor made again.
+    pub undeclared: Vec<String>,
+}
+
+/// Says what the owner of a damaged directory must do.
+pub fn damage_remedy(directory: &Path) -> String {
+    format!(
+        "close the ledger, and run `candor restore {}`, which rebuilds it from all that its files and \
+         its backup prove",
+        quoted(&directory.display().to_string())
+    )
+}
+
+/// Says how to confirm the clock of a directory.
+pub fn clock_remedy(directory: &Path) -> String {
+    format!(
+        "if the time is right, run `candor cluster accept-clock --config {}`",
+        quoted(&directory.display().to_string())
+    )
+}
+
+/// Says which other directory continues the same ledger, and what to do.
+pub fn describe_rival(rival: &Rival, directory: &Path) -> String {
+    let choose = format!(
+        "candor backup choose {}",
+        quoted(&directory.display().to_string())
+    );
+    match rival {
+        Rival::Chosen => format!(
+            "its owner has chosen another directory to continue the ledger. Delete this one, or \
+             reverse that choice with `{choose}`"
+        ),
+        Rival::Successor(branch) => format!(
+            "the ledger was restored elsewhere, and has been changed there, in {branch}. Choose the \
+             directory that continues it: run `candor backup choose` on that one, or `{choose}`"
+        ),
+        Rival::Predecessor(branch) => format!(
+            "the directory that this one has replaced is back, with {branch}. Choose the directory \
+             that continues the ledger: run `{choose}`, or the same on that one"
+        ),
+    }
+}
+
+/// Returns whether the console of a directory erases on a schedule.
+pub fn has_retention_schedule(directory: &Path) -> bool {
+    let file = directory.join(CONSOLE_DATA).join("retention-schedule.json");
+    let state = serde_json::from_slice::<serde_json::Value>(&fs::read(file).unwrap_or_default());
+    state.is_ok_and(|state| {
+        state
+            .get("schedule")
+            .is_some_and(serde_json::Value::is_object)
+    })
 }
 
 impl Directory {
+    /// Adds what the server has left in the directory, and the remedies that apply here.
+    pub(super) fn complete(&self, findings: &mut Vec<Finding>) {
+        for finding in &mut *findings {
+            if finding.action.as_deref() == Some(nodes::DAMAGE) {
+                finding.action = Some(damage_remedy(&self.path));
+            }
+        }
+
+        if let Some(problem) = self.read(LedgerDirectory::CONSOLE_PROBLEM) {
+            let message = format!("{problem}, again and again, so no alerts are sent");
+            findings.push(Check::Services.failed(message, "read the output of `candor serve`"));
+        }
+        if let Some(message) = self.read(LedgerDirectory::CLOCK_UNCONFIRMED) {
+            findings.push(if has_retention_schedule(&self.path) {
+                Check::Clocks.warning(message, "see docs/operate/troubleshooting.md, Clocks")
+            } else {
+                Check::Clocks.ok(message)
+            });
+        }
+
+        if self.backup.is_none() {
+            return;
+        }
+        let mut remark = |message: String| findings.push(Check::Backup.ok(message));
+        if !self.undeclared.is_empty() {
+            remark(format!(
+                "a restore does not bring back: {}",
+                self.undeclared.join(", ")
+            ));
+        }
+        if self.path.join("recovery.key").exists() {
+            remark("`recovery.key` would be lost with this machine: move it away".to_owned());
+        }
+        if !self.stops_for_successor {
+            remark(
+                "this directory goes on recording after a restore has replaced it: `candor backup \
+                 choose` changes that"
+                    .to_owned(),
+            );
+        }
+    }
+
+    fn read(&self, file: &str) -> Option<String> {
+        fs::read_to_string(self.path.join(file)).ok()
+    }
+
+    /// The server's last finding counts if the backup cannot be asked.
+    async fn find_rival(&self, installation: &Installation<'_>) -> Option<String> {
+        let ask = async {
+            let location = self.backup.as_deref().context("there is no backup")?;
+            let root = Location::open(location, None, false)?;
+            let standing = Standing::find(root, &installation.cluster.source()?).await?;
+            standing.rival().await
+        };
+        match timeout(RETRY_WAIT, ask).await {
+            Ok(Ok(rival)) => rival.map(|rival| describe_rival(&rival, &self.path)),
+            _ => self.read(LedgerDirectory::RIVAL),
+        }
+    }
+
     pub(super) async fn check_backup(
         &self,
         installation: &Installation<'_>,
     ) -> anyhow::Result<Vec<Finding>> {
+        if let Some(rival) = self.find_rival(installation).await {
+            return Ok(vec![Check::Backup.failed(rival, GUIDE)]);
+        }
         if let Some(problem) = self.lasting_problem().await {
             return Ok(vec![
                 Check::Backup.failed(format!("the backup on this machine: {problem}"), GUIDE),
@@ -59,8 +179,10 @@ impl Directory {
             if compared.is_err() {
                 compared = self.compare(installation, location).await;
             }
+            let action = format!("a start of `candor serve` repairs a damaged backup; {GUIDE}");
             findings.push(
-                compared.unwrap_or_else(|error| Check::Backup.failed(format!("{error:#}"), GUIDE)),
+                compared
+                    .unwrap_or_else(|error| Check::Backup.failed(format!("{error:#}"), &action)),
             );
         }
 
@@ -81,7 +203,7 @@ impl Directory {
         while file.exists() && started.elapsed() < RETRY_WAIT {
             sleep(Duration::from_millis(100)).await;
         }
-        std::fs::read_to_string(file).ok()
+        fs::read_to_string(file).ok()
     }
 
     async fn compare(
@@ -105,6 +227,7 @@ impl Directory {
             missing = stored::oldest_missing(&branch, &source).await?;
         }
 
+        stored::require_sound(&branch).await?;
         stored::keys::require_intact(&branch).await?;
         anyhow::ensure!(
             !self.has_recovery_key || stored::keys::are_stored(&branch).await?,

@@ -29,7 +29,9 @@ mod services;
 mod volumes;
 
 #[doc(hidden)]
-pub use directory::Directory;
+pub use directory::{
+    Directory, clock_remedy, damage_remedy, describe_rival, has_retention_schedule,
+};
 use nodes::Nodes;
 pub use report::{Check, Finding, Report, Status};
 
@@ -156,6 +158,9 @@ impl Installation<'_> {
         }
 
         findings.extend(join_all(checks).await.into_iter().flatten());
+        if let Some(directory) = self.directory {
+            directory.complete(&mut findings);
+        }
         findings
     }
 

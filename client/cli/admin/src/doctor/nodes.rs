@@ -23,6 +23,7 @@ const SKEW_MAX_MS: u64 = 2_000;
 const VOTERS_MIN: usize = 3;
 
 const ALARMS: &str = "see docs/operate/monitoring.md, Alarms";
+pub(super) const DAMAGE: &str = "see docs/operate/troubleshooting.md, Damaged files";
 const CLOCKS: &str = "fix time synchronisation (NTP): docs/operate/troubleshooting.md, Clocks";
 const DISKS: &str = "free some space, or enlarge the disk: docs/operate/troubleshooting.md, Disks";
 const UPGRADE: &str = "upgrade the node: docs/operate/upgrades.md";
@@ -277,10 +278,7 @@ fn rate_alarm(code: AlarmCode, message: String) -> Finding {
             Check::Nodes.failed(message, "see docs/operate/archive.md, Failures")
         }
         AlarmCode::LedgerDamaged | AlarmCode::RaftLogDamaged | AlarmCode::ValueDamaged => {
-            Check::Disk.failed(
-                message,
-                "see docs/operate/troubleshooting.md, Damaged files",
-            )
+            Check::Disk.failed(message, DAMAGE)
         }
         AlarmCode::ClockStepped | AlarmCode::ClockUnsure | AlarmCode::LedgerTimeAhead => {
             Check::Clocks.failed(message, CLOCKS)

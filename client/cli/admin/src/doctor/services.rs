@@ -24,6 +24,9 @@ struct Route {
     name: String,
     url: Url,
     token: Option<String>,
+    /// Whether it is a directory's own gateway, whose certificate is for a name that only its owner
+    /// knows. It gets no token, so only the certificate's validity period matters.
+    is_own: bool,
 }
 
 /// Returns a finding if no service is known. Earlier releases wrote no list, so a missing one does
@@ -75,6 +78,7 @@ pub(super) async fn check_listed(
                     .parse()
                     .with_context(|| format!("invalid `url` of {name}"))?,
                 name,
+                is_own: installation.directory.is_some() && token.is_none(),
                 token: token.map(|token| token.trim().to_owned()),
             };
             route.check(installation).await
@@ -101,6 +105,7 @@ pub(super) async fn check_url(
         name: format!("{}{}", url.origin().ascii_serialization(), url.path()),
         url: url.clone(),
         token: None,
+        is_own: false,
     };
     route.check(installation).await
 }
@@ -205,6 +210,7 @@ impl Route {
         // A proxy's response says nothing about this server.
         let builder = client::builder_for(&self.url, ca)?
             .no_proxy()
+            .tls_danger_accept_invalid_certs(self.is_own)
             .tls_info(true);
         // Two attempts fit into the time of one check.
         let client = builder

@@ -35,6 +35,20 @@ pub(super) fn open(location: &str) -> anyhow::Result<String> {
     Ok(path.to_owned())
 }
 
+/// Like [`open`]. A service gives its location at every start, also while the disk is not mounted,
+/// and nothing may then be created in its place.
+pub(super) fn open_for(directory: &Path, location: &str) -> anyhow::Result<String> {
+    if let Ok(Some(last)) = read(directory)
+        && Path::new(&last.location) == std::path::absolute(location)?
+        && last
+            .mount_point
+            .is_some_and(|point| mount::require(&point).is_err())
+    {
+        return Ok(last.location);
+    }
+    open(location)
+}
+
 /// Returns where the directory at this path is backed up, even if an older copy has taken its place.
 pub fn backup_location(directory: &Path) -> anyhow::Result<Option<String>> {
     if let Some(own) = anchor::backup_location(&directory.join(ANCHOR_CONFIG))? {

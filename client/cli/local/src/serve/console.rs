@@ -1,12 +1,15 @@
 //! Runs the console as a child process, which cannot outlive the server.
 
+use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use candor_client::LedgerDirectory;
 use candor_gateway::Settings;
 use tokio::process::Command;
+use tokio::time::timeout;
 
 use super::layout;
 
@@ -16,6 +19,10 @@ const PORT_OFFSET: u16 = 10;
 /// The pause before a restart. It doubles while the console keeps failing.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 const RESTART_DELAY_MAX: Duration = Duration::from_mins(5);
+/// The time in which this process learns of a signal that has ended the console.
+const SIGNAL_WAIT: Duration = Duration::from_millis(200);
+/// A console that has run for this long is no longer reported to the doctor.
+const STEADY_AFTER: Duration = Duration::from_secs(15);
 
 /// Returns the command for a console on the gateway's host, with the gateway's certificate.
 pub(super) fn command(program: PathBuf, gateway: &Settings) -> Command {
@@ -42,7 +49,8 @@ pub(super) fn command(program: PathBuf, gateway: &Settings) -> Command {
 
 /// Runs the console until the future is dropped, and restarts it if it fails. Recording does not
 /// depend on it, but alerts and scheduled retention do.
-pub(super) async fn run(mut command: Command) {
+pub(super) async fn run(mut command: Command, stop: impl Future<Output = ()>) {
+    let mut stop = std::pin::pin!(stop);
     command.stdin(Stdio::piped()).kill_on_drop(true);
     let mut delay = RESTART_DELAY;
     loop {
@@ -51,16 +59,25 @@ pub(super) async fn run(mut command: Command) {
             let mut child = command.spawn()?;
             // `wait` would close it.
             let _stdin = child.stdin.take();
+            if let Ok(ended) = timeout(STEADY_AFTER, child.wait()).await {
+                return ended;
+            }
+            drop(fs::remove_file(LedgerDirectory::CONSOLE_PROBLEM));
             child.wait().await
         };
 
-        match ended.await {
-            // Ctrl-C reaches the console too.
-            Ok(status) if status.success() => return,
-            Ok(status) => tracing::error!(
-                "the console ended ({status}), and will be restarted; recording continues"
-            ),
-            Err(error) => tracing::error!("cannot run the console: {error}"),
+        let problem = match ended.await {
+            Ok(status) => format!("the console ended ({status})"),
+            Err(error) => format!("the console cannot run: {error}"),
+        };
+        // Ctrl-C reaches the console too.
+        if timeout(SIGNAL_WAIT, &mut stop).await.is_ok() {
+            return;
+        }
+        tracing::error!("{problem}, and will be restarted; recording continues");
+        // One that is killed once is back in a moment.
+        if delay > RESTART_DELAY && started.elapsed() < STEADY_AFTER {
+            drop(fs::write(LedgerDirectory::CONSOLE_PROBLEM, problem));
         }
 
         if started.elapsed() > RESTART_DELAY_MAX {

@@ -25,24 +25,25 @@ const ADMINISTRATOR: &str = "administrator";
 const ADMINISTRATOR_RIGHTS: [Right; 4] = [Right::Read, Right::Write, Right::Audit, Right::Admin];
 
 pub(super) fn create_missing() -> anyhow::Result<()> {
+    file::create_private_directory(file::parent(Path::new(layout::CA)))?;
     // Once a node has run, new keys would not fit. Whatever needs a lost one reports that.
     if !Path::new(layout::DATA).exists() && !Path::new(layout::POLICY).exists() {
         create_ledger_keys()?;
     }
 
-    file::create_private_directory(file::parent(Path::new(layout::CA)))?;
     create_tokens()?;
     issue_certificates()
 }
 
 /// Keeps Git from offering the directory's keys and tokens for a commit.
 pub(super) fn hide_from_git() -> std::io::Result<()> {
-    file::replace(Path::new(".gitignore"), "*\n")
+    file::replace(Path::new(layout::GITIGNORE), "*\n")
 }
 
 fn create_ledger_keys() -> anyhow::Result<()> {
     file::sync_directory(Path::new(".."))?;
     hide_from_git()?;
+    file::replace(Path::new(layout::ONE_WRITER), "")?;
 
     let log_key = Path::new(layout::LOG_KEY);
     if !log_key.exists() {

@@ -16,10 +16,14 @@ pub(super) fn list_for_doctor(settings: &Settings) -> anyhow::Result<()> {
         address.set_ip(Ipv4Addr::LOCALHOST.into());
     }
 
-    // A certificate is for a name that only the owner knows.
     let mut gateway = Service::new("gateway", "this machine");
-    if address.port() != 0 && settings.tls.is_none() {
-        gateway.url = Some(format!("http://{address}/readyz"));
+    let scheme = if settings.tls.is_some() {
+        "https"
+    } else {
+        "http"
+    };
+    if address.port() != 0 {
+        gateway.url = Some(format!("{scheme}://{address}/readyz"));
     }
 
     let text = service_list::to_text(&[gateway])?;

@@ -9,7 +9,7 @@ use candor_gateway::Journal;
 use candor_services::files::read_text;
 use candor_storage::file;
 
-use super::{backup_location, configs, keys, layout, locks};
+use super::{backup_location, configs, layout, locks, paths};
 
 /// A ledger that nobody can serve for as long as this process runs.
 pub struct Handover {
@@ -39,6 +39,10 @@ impl Handover {
                 !root.join(marker).exists(),
                 "`{name}` {state}: run `candor restore` first"
             );
+        }
+
+        if let Ok(rival) = read_text(&root.join(LedgerDirectory::RIVAL)) {
+            bail!(rival);
         }
 
         let journal = candor_gateway::Settings::read(&root.join(layout::GATEWAY_CONFIG))?.folder;
@@ -72,9 +76,14 @@ impl Handover {
             }
         }
 
-        for file in keys::console_settings(&self.root)? {
+        let stored = paths::stored(&self.root)?;
+        for file in stored
+            .iter()
+            .filter(|file| file.starts_with(layout::CONSOLE_DATA))
+        {
             warnings.push(format!(
-                "`{file}` is not carried over: copy it to the new console"
+                "`{}` is not carried over: copy it to the new console",
+                self.root.join(file).display()
             ));
         }
         if let Some(location) = backup_location(&self.root)?

@@ -4,7 +4,7 @@
 //! A server takes over its process: it changes the working directory, and keeps its locks until
 //! the process ends. [`candor_client::LocalLedger`] is the clients' side.
 
-use std::io::{self, IsTerminal as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,25 +27,31 @@ use self::writing::{Mode, with_anchor};
 #[doc(hidden)]
 pub use self::{
     backup::backup_location,
+    fence::{choose, stops_for_successor},
     keys::{create_recovery_key, has_recovery_key},
     on_demand::close_inherited_descriptors,
+    paths::undeclared_paths,
     restore::{RestoreOptions, Restored, restore},
 };
 use crate::dev::programs;
 
 mod backup;
 mod ballast;
+mod clock;
 mod configs;
 mod console;
 mod credentials;
 mod defaults;
+mod fence;
 mod gateway;
 mod handover;
+mod host;
 mod keys;
 mod layout;
 mod locks;
 mod node;
 mod on_demand;
+mod paths;
 mod restore;
 mod writing;
 
@@ -87,7 +93,11 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
     // These may be relative to the working directory, which is about to change.
     let directory = Arc::new(LedgerDirectory::open(&options.directory)?);
     let console = programs::find_installed("candor-console")?;
-    let backup = options.backup.as_deref().map(backup::open).transpose()?;
+    let backup = options
+        .backup
+        .as_deref()
+        .map(|location| backup::open_for(directory.path(), location))
+        .transpose()?;
 
     locks::take_over(&directory).await?;
     prepare(&directory)?;
@@ -99,6 +109,7 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
     let gateway = read_settings()?;
     gateway::check_address(gateway.listen)?;
     gateway::list_for_doctor(&gateway)?;
+    drop(std::fs::remove_file(LedgerDirectory::CONSOLE_PROBLEM));
     let has_routes = !gateway.routes.is_empty();
 
     let services = async |node: &Node| {
@@ -117,7 +128,7 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
             }
             Destination::Remembered(to) | Destination::Awaited(to, _) => Some(to.clone()),
             Destination::Unusable(reason) => {
-                writing::warn(reason);
+                warn(reason);
                 backup_problem = Some(reason.clone());
                 None
             }
@@ -130,6 +141,7 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
         // Dropping the set ends the console.
         let mut background = JoinSet::new();
         let console = console.map(|program| console::command(program, &gateway));
+        let console_stop = stop_signal()?;
         let reload = || read_settings().map_err(|error| format!("{error:#}"));
         let serving =
             candor_gateway::serve_reloading(gateway.clone(), reload, stop_request()?, |address| {
@@ -143,7 +155,7 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
                     backup_problem,
                 });
                 if let Some(command) = console {
-                    background.spawn(console::run(command));
+                    background.spawn(console::run(command, console_stop));
                 }
             });
         let serving = async {
@@ -156,6 +168,7 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
     Box::pin(node::run_during(services)).await?;
 
     // It may have run only to set up the backup, and no application then misses its gateway.
+    drop(std::fs::remove_file(LedgerDirectory::CONSOLE_PROBLEM));
     if !has_routes {
         drop(std::fs::remove_file(candor_admin::service_list::FILE));
     }
@@ -215,4 +228,9 @@ fn stop_request() -> io::Result<impl Future<Output = ()>> {
             () = terminal_closed => {}
         }
     })
+}
+
+/// The client that started this server passes such a line on. It may be gone.
+fn warn(warning: &str) {
+    drop(writeln!(io::stderr(), "warning: {warning}"));
 }

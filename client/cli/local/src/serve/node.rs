@@ -1,33 +1,40 @@
 //! Runs the one node in this process, and initializes its ledger at the first start.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use candor_admin::cluster::{CALL_TIMEOUT, Cluster};
 use candor_client::operator::messages::GetStatusResponse;
-use candor_client::operator::{AlarmCode, NodeStatus};
+use candor_client::operator::{Alarm, AlarmCode, NodeStatus};
 use candor_client::{Client, Connection, KeyRing, Operator};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::ClusterId;
 use candor_ledger::rules::RULES_NEWEST;
 use candor_ledger::signature::SigningKeys;
 use candor_macros::compiled_once;
+use candor_node::data::store::StoreError;
+use candor_node::data::wal::WalError;
 use candor_node::env::gate::WriteGate;
-use candor_node::process;
+use candor_node::node::NodeError;
+use candor_node::process::{self, ProcessError};
 use candor_services::secrets::read_secret;
 use candor_storage::file;
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use super::ballast;
-use super::{defaults, layout};
+use super::host::{self, DirectoryHost};
+use super::{ballast, defaults, layout};
 use crate::bootstrap::bootstrap_with;
 use crate::provision::register_key;
 use crate::{WAIT_TIMEOUT, member_from_identity};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// A node that replays a rotation lacks the right key for a moment.
+const KEY_WAIT: Duration = Duration::from_secs(10);
 
 /// The running node, as its operator reaches it.
 pub(super) struct Node {
@@ -41,6 +48,8 @@ pub(super) async fn run_during(
     work: impl AsyncFnOnce(&Node) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let settings = defaults::node_settings()?;
+    candor_runtime::accept_clock();
+    host::note_damage(false);
     // An empty node would sign a second history with the same keys.
     let has_data = settings
         .folder
@@ -53,7 +62,7 @@ pub(super) async fn run_during(
     );
 
     // A first start and a recovery must write before the node can serve anything.
-    let gate = WriteGate::default();
+    let gate = WriteGate::with_host(Arc::new(DirectoryHost(Handle::current())));
     if !Path::new(layout::POLICY).exists() || settings.folder.join("alone").exists() {
         gate.open();
     }
@@ -73,15 +82,40 @@ pub(super) async fn run_during(
     let outcome = tokio::select! {
         outcome = work => outcome,
         ended = &mut node => {
-            ended?.map_err(|error| ballast::explain(error.into()))?;
+            ended?.map_err(explain)?;
             bail!("the node stopped unexpectedly")
         }
     };
 
     drop(stop);
-    node.await?
-        .map_err(|error| ballast::explain(error.into()))?;
+    node.await?.map_err(explain)?;
     outcome
+}
+
+/// Replaces the advice for a member of a cluster with what the owner of a directory can do.
+fn explain(error: ProcessError) -> anyhow::Error {
+    let damage = match &error {
+        ProcessError::Node(NodeError::Wal(WalError::Corrupt { file, offset, .. })) => {
+            format!("`{file}` is damaged at byte {offset}")
+        }
+        ProcessError::Node(NodeError::Store(StoreError::MarkerLost { why })) => {
+            format!("no marker can be read ({why})")
+        }
+        ProcessError::Node(NodeError::Store(error @ StoreError::Damaged { .. })) => {
+            error.to_string()
+        }
+        ProcessError::Node(
+            NodeError::Apply(_)
+            | NodeError::Genesis(_)
+            | NodeError::Identity(_)
+            | NodeError::State(_),
+        ) if Path::new(layout::POLICY).exists() && !ballast::is_disk_full(&error) => {
+            format!("the node cannot use its files ({error}). If they are damaged")
+        }
+        _ => return ballast::explain(error.into()),
+    };
+    host::note_damage(true);
+    anyhow::anyhow!("{damage}: {}", host::remedy())
 }
 
 #[compiled_once]
@@ -202,11 +236,37 @@ async fn wait_for(
     operator: &Operator,
     is_reached: impl Fn(&NodeStatus) -> bool,
 ) -> anyhow::Result<GetStatusResponse> {
-    let deadline = Instant::now() + WAIT_TIMEOUT;
+    let started = Instant::now();
+    let deadline = started + WAIT_TIMEOUT;
     loop {
         let problem = match operator.status_with_alarms().await {
             Ok(node) if is_reached(&node) => return Ok(node.status),
-            Ok(NodeStatus { status, .. }) => {
+            Ok(NodeStatus { status, alarms, .. }) => {
+                // The node has tried the backup by then.
+                let is_damage = |alarm: &&Alarm| alarm.code == Some(AlarmCode::LedgerDamaged);
+                if let Some(damage) = alarms.iter().find(is_damage)
+                    && Path::new(layout::DAMAGED).exists()
+                {
+                    bail!("{}: {}", damage.message, host::remedy());
+                }
+
+                let is_wrong_key = |alarm: &&Alarm| {
+                    matches!(
+                        alarm.code,
+                        Some(AlarmCode::CosignerKeyMismatch | AlarmCode::LogKeysMismatch)
+                    )
+                };
+                if let Some(wrong) = alarms.iter().find(is_wrong_key)
+                    && started.elapsed() > KEY_WAIT
+                {
+                    host::note_damage(true);
+                    bail!(
+                        "{}. If the key is damaged, {}, with `--key FILE`",
+                        wrong.message,
+                        host::remedy()
+                    );
+                }
+
                 let is_disk_full = status.health.is_some_and(|health| health.disk_full);
                 ensure!(
                     !is_disk_full || status.sealed_size > 0,

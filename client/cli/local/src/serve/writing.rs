@@ -1,23 +1,27 @@
 //! Decides whether the directory may be written to, and runs what a writer needs.
 
-use std::io::Write as _;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
 use candor_admin::init::quoted;
 use candor_client::LedgerDirectory;
 use candor_client::operator::AlarmCode;
+use candor_ledger::checkpoint::Checkpoint;
+use candor_ledger::note::Note;
+use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_services::anchor::{self, Destination, DirectoryBackup};
 use candor_services::backup::keys::Owner;
-use candor_services::backup::{self, DirectoryId, Location};
+use candor_services::backup::{self, DirectoryId, Location, Rival};
 use candor_storage::file;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::clock::{self, ClockWatch};
+use super::fence::{self, Fence};
 use super::node::Node;
-use super::{backup_location, keys, layout};
+use super::{backup_location, keys, layout, warn};
 
 /// A write waits this long for the backup, well within a client's timeout.
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -45,15 +49,29 @@ pub(super) async fn decide(node: &Node) -> anyhow::Result<()> {
     }
 
     node.gate.wait_until_woken().await;
-    // A backup that cannot be reached is reported when it cannot be written either.
-    if !node.gate.is_open()
-        && let Ok(Ok(Some(location))) = timeout(COMPARE_TIMEOUT, backup_ahead(node)).await
-    {
-        file::replace(Path::new(layout::BEHIND), location)?;
+    if !node.gate.is_open() {
+        // A backup that cannot be reached is reported when it cannot be written either.
+        let mut fence = Fence::default();
+        let (ahead, _) = tokio::join!(
+            timeout(COMPARE_TIMEOUT, backup_ahead(node)),
+            timeout(COMPARE_TIMEOUT, fence.poll(node))
+        );
+        if let Ok(Ok(Some(location))) = ahead {
+            file::replace(Path::new(layout::BEHIND), location)?;
+        }
+    }
+    if let Some(message) = fence::refusal() {
+        node.gate.refuse(message);
+        return Ok(());
     }
     if let Ok(location) = fs::read_to_string(layout::BEHIND) {
         node.gate.refuse(describe_behind(&location)?);
         return Ok(());
+    }
+
+    // The first start has no checkpoint yet.
+    if let Ok(time) = sealed_time(node).await {
+        clock::check_start(time);
     }
 
     if is_copy() {
@@ -74,6 +92,11 @@ pub(super) async fn decide(node: &Node) -> anyhow::Result<()> {
     file::replace(Path::new(layout::UNFINISHED), "")?;
     node.gate.open();
     Ok(())
+}
+
+async fn sealed_time(node: &Node) -> anyhow::Result<Micros> {
+    let newest = Note::parse(&node.cluster.source()?.existing_note().await?)?;
+    Ok(Checkpoint::parse(&newest.text)?.sealed)
 }
 
 /// Returns whether the last writer was killed, or could not finish its backup. A copy leaves that to
@@ -121,6 +144,16 @@ pub(super) async fn with_anchor(
 ) -> anyhow::Result<()> {
     let is_backed_up = !matches!(destination, Destination::Unusable(_))
         || backup_location(Path::new(".")).is_ok_and(|location| location.is_some());
+    let has_no_backup = matches!(destination, Destination::None)
+        && backup_location(Path::new(".")).is_ok_and(|location| location.is_none());
+    if !has_no_backup {
+        node.gate.set_backed_up(0);
+    }
+
+    let mut owner = Owner::new(keys::read_for_backup, layout::CLIENT_CONFIG.into())?;
+    if let Ok(size) = fs::read_to_string(layout::RESTORED) {
+        owner = owner.restored(node.cluster.source()?, size.parse().ok());
+    }
     let backup = DirectoryBackup {
         destination,
         client: layout::OPERATOR_CLIENT.into(),
@@ -131,10 +164,7 @@ pub(super) async fn with_anchor(
         } else {
             LAST_COPY_TIMEOUT
         },
-        owner: Arc::new(Owner::new(
-            keys::read_for_backup,
-            layout::CLIENT_CONFIG.into(),
-        )?),
+        owner: Arc::new(owner),
         gate: node.gate.clone(),
     };
 
@@ -143,9 +173,10 @@ pub(super) async fn with_anchor(
     let stop = Box::pin(async {
         served = tokio::select! {
             biased;
-            never = watch(node, mode) => match never {},
+            refusal = watch(node, mode) => Err(anyhow::Error::msg(refusal)),
             served = serving => served,
         };
+        node.gate.set_checked(None);
         has_written = node.gate.is_open();
     });
     // The anchor reads its configuration first, so that a client sees an error in it.
@@ -163,17 +194,43 @@ pub(super) async fn with_anchor(
     served
 }
 
-/// Follows the clock, and tells the user what nobody would find in a log.
+/// Follows the clock and the directory's rival, and tells the user what nobody would find in a log.
+/// Returns only if the directory must stop, with the reason.
 #[compiled_once]
-async fn watch(node: &Node, mode: Mode) -> std::convert::Infallible {
+async fn watch(node: &Node, mode: Mode) -> String {
+    let mut clock = ClockWatch::default();
+    let mut fence = Fence::default();
+    let mut had_rival = false;
     let started = Instant::now();
     let mut was_ahead = false;
     let mut was_failing = false;
     loop {
+        clock.tick();
+
+        let checked_at = SystemTime::now();
+        let was_paused = node.gate.was_paused();
+        if node.gate.is_open()
+            && (was_paused || fence.is_due())
+            && let Ok(Ok(rival)) = timeout(COMPARE_TIMEOUT, fence.poll(node)).await
+        {
+            // A successor that appears meanwhile may be somebody's mistake, and stops no application.
+            if (was_paused || rival == Some(Rival::Chosen))
+                && let Some(message) = fence::refusal()
+            {
+                node.gate.refuse(message.clone());
+                return message;
+            }
+            if !had_rival && let Ok(message) = fs::read_to_string(LedgerDirectory::RIVAL) {
+                warn(&message);
+            }
+            had_rival = rival.is_some();
+        }
+        node.gate.set_checked(Some(checked_at));
+
         let status = node.operator.status_with_alarms().await;
         for alarm in status.into_iter().flat_map(|status| status.alarms) {
             match alarm.code {
-                // A paused machine looks like this. No other node could tell, and a restart accepts it too.
+                // The node sees a step only once `clock` has decided to follow it.
                 Some(AlarmCode::ClockStepped) => drop(node.operator.accept_clock().await),
                 Some(AlarmCode::LedgerTimeAhead) if !was_ahead => {
                     was_ahead = true;
@@ -195,9 +252,4 @@ async fn watch(node: &Node, mode: Mode) -> std::convert::Infallible {
         }
         sleep(WATCH_INTERVAL).await;
     }
-}
-
-/// The client that started this server passes such a line on. It may be gone.
-pub(super) fn warn(warning: &str) {
-    drop(writeln!(io::stderr(), "warning: {warning}"));
 }

@@ -3,12 +3,14 @@
 //! A witness refuses for ever a ledger that lost an entry which it has seen. So the anchor hands
 //! out a checkpoint only once a restore would have it.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use candor_ledger::ids::TreeSize;
+use candor_node::env::gate::WriteGate;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use tokio::sync::{Notify, watch};
@@ -22,6 +24,7 @@ use crate::backup::{Options, Retention};
 type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const HURRY_INTERVAL: Duration = Duration::from_millis(25);
 /// A backup that is further behind is not healthy.
 pub(super) const LAG_MAX: Duration = Duration::from_mins(1);
 
@@ -32,6 +35,7 @@ pub(super) struct Backup {
     wait_max: Duration,
     copy_wanted: Arc<Notify>,
     last_generation_wanted: Arc<Notify>,
+    owner: Option<Arc<Owner>>,
 }
 
 impl Backup {
@@ -56,7 +60,7 @@ impl Backup {
             interval: backup.interval,
             generation_interval: backup.generation_interval,
             resumes,
-            owner,
+            owner: owner.clone(),
             require_disk,
             last_generation_wanted: Arc::clone(&last_generation_wanted),
             copy_wanted: Arc::clone(&copy_wanted),
@@ -77,11 +81,22 @@ impl Backup {
             wait_max: backup.wait_max,
             last_generation_wanted,
             copy_wanted,
+            owner,
         })
     }
 
     /// Waits until the backup holds `size` entries, or has been behind for too long.
     pub(super) async fn wait_for(&self, size: TreeSize) -> anyhow::Result<()> {
+        // The original may still be in use, and a witness would then refuse it for ever.
+        if let Some(restore) = self.owner.as_ref().and_then(|owner| owner.restore.as_ref())
+            && restore.is_practice().await?
+        {
+            bail!(
+                "nothing is handed out before the first change in a restored ledger. If it has \
+                 replaced the original, run `candor backup choose` on its directory"
+            );
+        }
+
         let mut state = self.state.clone();
         loop {
             {
@@ -102,6 +117,21 @@ impl Backup {
 
     pub(super) fn state(&self) -> State {
         self.state.borrow().clone()
+    }
+
+    /// Tells a directory's node how far the backup is, and hurries while a caller waits for it.
+    pub(super) async fn serve(&self, gate: &WriteGate) -> Infallible {
+        let mut state = self.state.clone();
+        loop {
+            gate.set_backed_up(state.borrow_and_update().entries);
+            tokio::select! {
+                Ok(()) = state.changed() => {}
+                () = gate.backup_wanted() => {
+                    self.hurry();
+                    sleep(HURRY_INTERVAL).await;
+                }
+            }
+        }
     }
 
     /// Makes the next copy start without its pause.

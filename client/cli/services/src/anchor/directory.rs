@@ -95,7 +95,12 @@ impl DirectoryBackup {
         client: &Client,
         stop: impl Future<Output = ()>,
     ) {
-        let mut stop = std::pin::pin!(stop);
+        let mut stop = std::pin::pin!(async {
+            tokio::select! {
+                () = stop => {}
+                never = backup.serve(&self.gate) => match never {},
+            }
+        });
         while timeout(WATCH_INTERVAL, &mut stop).await.is_err() {
             // The problem of an earlier server stands until this one knows better.
             let state = backup.state();

@@ -89,6 +89,21 @@ pub async fn oldest_missing(branch: &Location, cluster: &Source) -> anyhow::Resu
     }
 }
 
+/// Compares every file of a branch with its digest, unless that is a large one.
+#[doc(hidden)]
+#[compiled_once]
+pub async fn require_sound(branch: &Location) -> anyhow::Result<()> {
+    let published = ManifestState::find(&branch.storage).await?;
+    published.require_intact()?;
+    let mut manifest = published.require(&branch.storage)?;
+    if !manifest.is_checked_in_shares() {
+        for file in manifest.files().filter(|file| !file.archived) {
+            branch.load_current(file).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Fails with [`OtherHistory`] unless the cluster may add to the backup.
 pub(super) async fn require_continued(
     cluster: &Source,

@@ -349,7 +349,7 @@ impl Shared {
 
         let started = Instant::now();
         let owner = self.settings.owner.as_deref();
-        let created = create_for(owner, &config, tls, location, options, &|_, _| {}).await?;
+        let created = create_for(owner, &config, tls, location, options, &|_, _| {}, true).await?;
         self.state
             .send_modify(|state| state.advance(created.backup.entries, started));
 

@@ -28,6 +28,9 @@ pub(super) struct Writer {
     /// Whether the directory has stored its keys in the branch.
     #[serde(default)]
     pub(super) has_keys: bool,
+    /// Whether `candor restore` has made it, as the ledger's successor.
+    #[serde(default)]
+    pub(super) is_restored: bool,
 }
 
 impl Writer {
@@ -36,6 +39,7 @@ impl Writer {
         Ok(serde_json::from_slice(&text).ok())
     }
 
+    #[cfg(feature = "server")]
     pub(super) async fn save(&self, branch: &Location) -> anyhow::Result<()> {
         branch
             .storage

@@ -7,7 +7,8 @@
 //! The digest is of that object. The checksum is of the file, so that damage shows without the key.
 //!
 //! A set is stored before the entries that need it, and the previous one stays until those are
-//! copied. So one of them fits wherever the backup ends.
+//! copied. So one of them fits wherever the backup ends. Each is stored twice, because no restore
+//! works without it.
 //!
 //! `age` does not say who encrypted a file. But nobody can make one without the recipient, so that is
 //! a secret of the directory: whatever the recovery key opens is its own ledger's.
@@ -18,15 +19,19 @@ use std::path::{Component, Path, PathBuf};
 use age::pq::{Identity, Recipient};
 use age::secrecy::ExposeSecret as _;
 use anyhow::{Context as _, anyhow, ensure};
+use candor_client::{Client, Source};
+use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
 use tokio::sync::Mutex;
 use zeroize::Zeroizing;
 
 use super::damage::catch_damage;
 use super::directory::{DirectoryId, Writer};
+use super::history::is_change;
 use super::location::{Location, digest};
 
 const FOLDER: &str = "keys";
+const COPIES: u64 = 2;
 const KEY_PREFIX: &str = "AGE-SECRET-KEY-PQ-1";
 
 /// Files by their path in a ledger's directory.
@@ -44,8 +49,33 @@ pub struct Owner {
     read_keys: ReadKeys,
     /// The client configuration with the tenant's keys.
     pub(super) client: PathBuf,
+    /// Set if `candor restore` has made the directory.
+    pub(crate) restore: Option<Restore>,
     /// The name of the set that was stored last. The lock keeps an older set from following it.
     stored: Mutex<String>,
+}
+
+/// A restored ledger, which is a copy for practice until a user changes something in it.
+pub(crate) struct Restore {
+    ledger: Source,
+    /// The first entry that may be such a change. `None` once there is one.
+    unread: Mutex<Option<u64>>,
+}
+
+impl Restore {
+    pub(crate) async fn is_practice(&self) -> anyhow::Result<bool> {
+        let mut unread = self.unread.lock().await;
+        while let Some(first) = *unread {
+            let page = self.ledger.entries(Seq(first)).await?;
+            if page.is_empty() {
+                return Ok(true);
+            }
+
+            let next = first + u64::try_from(page.len())?;
+            *unread = (!page.iter().any(|line| is_change(line))).then_some(next);
+        }
+        Ok(false)
+    }
 }
 
 impl RecoveryKey {
@@ -135,7 +165,7 @@ pub async fn are_stored(branch: &Location) -> anyhow::Result<bool> {
     Ok(!list(branch).await?.is_empty())
 }
 
-/// Fails if a branch's newest set of keys is damaged, or if it has lost them all.
+/// Fails if a copy of a branch's newest set of keys is damaged, or if it has lost them all.
 pub async fn require_intact(branch: &Location) -> anyhow::Result<()> {
     const ADVICE: &str =
         "a restore needs these keys: restart `candor serve`, which stores them again";
@@ -143,15 +173,16 @@ pub async fn require_intact(branch: &Location) -> anyhow::Result<()> {
     let had_keys = Writer::of(branch)
         .await?
         .is_some_and(|writer| writer.has_keys);
-    match list(branch).await?.pop() {
-        Some((_, name)) => ensure!(
-            !is_damaged(branch, &name).await?,
+    let sets = list(branch).await?;
+    ensure!(
+        !had_keys || !sets.is_empty(),
+        "the backup has lost its folder `{FOLDER}`, and {ADVICE}"
+    );
+    for (_, name) in sets.iter().rev().take(COPIES.try_into()?) {
+        ensure!(
+            !is_damaged(branch, name).await?,
             "the backup's `{name}` is damaged, and {ADVICE}"
-        ),
-        None => ensure!(
-            !had_keys,
-            "the backup has lost its folder `{FOLDER}`, and {ADVICE}"
-        ),
+        );
     }
     Ok(())
 }
@@ -177,8 +208,20 @@ impl Owner {
             id: DirectoryId::of(Path::new("."))?,
             read_keys,
             client,
+            restore: None,
             stored: Mutex::default(),
         })
+    }
+
+    /// Marks the directory as restored. It is practice while its entries from `practice_from` on have
+    /// no change, and not at all without that.
+    #[must_use]
+    pub fn restored(self, ledger: Source, practice_from: Option<u64>) -> Self {
+        let unread = Mutex::new(practice_from);
+        Self {
+            restore: Some(Restore { ledger, unread }),
+            ..self
+        }
     }
 
     /// Names the directory in its branch, and stores the keys anew. That repairs any damage, and renews
@@ -188,6 +231,7 @@ impl Owner {
         let writer = Writer {
             id: self.id.clone(),
             has_keys: number.is_some(),
+            is_restored: self.restore.is_some(),
         };
         writer.save(branch).await?;
         Ok(number)
@@ -218,22 +262,43 @@ impl Owner {
         }
 
         let (mut number, mut name) = list(branch).await?.pop().unwrap_or_default();
+        if !name.is_empty() && !name.ends_with(&suffix) && !self.has_tenant_key().await? {
+            tracing::error!(
+                "backup: the directory lacks the tenant's newest key, so the stored keys stay as they \
+                 are. If its file is damaged, run `candor restore DIR --key FILE`"
+            );
+            *stored = suffix;
+            return Ok(Some(number));
+        }
+
         if is_forced || !name.ends_with(&suffix) || is_damaged(branch, &name).await? {
             let recipient: Recipient = recipient
                 .trim()
                 .parse()
                 .map_err(|_| anyhow!("the recipient of the recovery key is damaged"))?;
             let ciphertext = bytes::Bytes::from(age::encrypt(&recipient, &plaintext)?);
-            number += 1;
-            name = format!("{FOLDER}/{number:012}-{}{suffix}", checksum(&ciphertext));
-            branch.storage.write(&name, ciphertext.clone()).await?;
-            ensure!(
-                branch.storage.read(&name).await? == Some(ciphertext),
-                "the keys do not read back as they were stored"
-            );
+            for _ in 0..COPIES {
+                number += 1;
+                name = format!("{FOLDER}/{number:012}-{}{suffix}", checksum(&ciphertext));
+                branch.storage.write(&name, ciphertext.clone()).await?;
+                ensure!(
+                    branch.storage.read(&name).await?.as_ref() == Some(&ciphertext),
+                    "the keys do not read back as they were stored"
+                );
+            }
         }
         *stored = name;
         Ok(Some(number))
+    }
+
+    /// A tenant key with a flipped bit is another valid key. It must not replace the last good copy.
+    async fn has_tenant_key(&self) -> anyhow::Result<bool> {
+        let client = Client::from_config(&self.client)?;
+        let register = client.register().await?;
+        let newest = register
+            .as_ref()
+            .and_then(|register| register.keys().last());
+        Ok(newest.is_none_or(|key| client.key_ring().is_some_and(|ring| ring.holds(key))))
     }
 }
 
@@ -244,7 +309,7 @@ pub(super) async fn remove_before(branch: &Location, number: Option<u64>) -> any
     };
     for (older, name) in list(branch).await? {
         // A version that a lock keeps does no harm.
-        if older < number {
+        if older + COPIES <= number {
             branch.storage.purge(&name).await?;
         }
     }

@@ -387,7 +387,7 @@ impl LaterEntries {
         let seq = cursor.seq;
         cursor.seq += 1;
         if seq == 0 {
-            return self.require_genesis(line);
+            self.require_genesis(line)?;
         }
         if seq < self.backup_size || parse_hidden(line).is_some() {
             cursor.prev = None;
@@ -456,6 +456,11 @@ impl LaterEntries {
             next = next.max(end);
         }
         unseen + self.size.unwrap_or(0).saturating_sub(next)
+    }
+
+    /// Notes that the ledger had at least this size.
+    pub(super) fn note_size(&mut self, size: u64) {
+        self.size = self.size.max(Some(size));
     }
 
     /// Returns whether a source has entries after those that follow the backup without a gap.

@@ -36,27 +36,35 @@ mod manifest;
 mod node_copy;
 mod published;
 #[cfg(feature = "server")]
-mod restore;
+mod remains;
 #[cfg(feature = "server")]
+mod restore;
 mod salvage;
 mod scratch;
+#[cfg(feature = "server")]
+mod spare;
 mod state;
 #[cfg(feature = "server")]
 mod surviving;
 mod tail;
 mod verify;
 
+#[doc(hidden)]
+pub use branches::rivals::{Rival, Standing};
 pub use branches::writer::{is_continued, own_branch};
 #[doc(hidden)]
 pub use branches::{Branch, Branches};
-pub use continuity::{is_ahead, oldest_missing};
+pub use continuity::{is_ahead, oldest_missing, require_sound};
 pub use create::{Created, Options, create};
 #[doc(hidden)]
 pub use directory::DirectoryId;
 pub use generations::{Generation, Retention};
 pub use location::Location;
 #[cfg(feature = "server")]
-pub use restore::{RestoreRequest, Restored, restore, restore_as_drill};
+pub use restore::{RestoreRequest, Restored, restore, restore_as_drill, restore_remains};
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub use spare::Spare;
 pub use verify::{Verified, classify_failure, verify};
 
 /// A callback for the number of entries audited so far, and their total.

@@ -152,6 +152,7 @@ pub(super) async fn publish(
     let is_ours = match (created, storage.read(&name).await?) {
         (_, Some(found)) => found == bytes,
         (Ok(_), None) => false,
+        (Err(error), None) if !Storage::lacks_conditional_writes(&error) => return Err(error),
         (Err(error), None) => {
             storage.write(&name, bytes.clone()).await?;
             warning = Some(format!(

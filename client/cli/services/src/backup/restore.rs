@@ -32,6 +32,7 @@ use super::location::{EntryReader, Location};
 use super::manifest::{Manifest, Tier};
 use super::node_copy::NodeCopy;
 use super::published::ManifestState;
+use super::remains::Remains;
 use super::salvage::{describe_salvage, load_values};
 use super::state::AuditState;
 use super::surviving::Surviving;
@@ -74,6 +75,9 @@ pub struct Restored {
     /// The number of their outputs and contents that no copy had.
     #[doc(hidden)]
     pub lost_values: usize,
+    /// The number of later entries that are known, and cannot be proved.
+    #[doc(hidden)]
+    pub lost_entries: u64,
     /// The losses that the operator must know of before starting the node.
     pub warnings: Vec<String>,
 }
@@ -102,6 +106,54 @@ pub async fn restore_as_drill(
     progress: Progress<'_>,
 ) -> anyhow::Result<Restored> {
     Box::pin(restore_branch(location, policy, request, true, progress)).await
+}
+
+/// Restores a ledger's directory from all that a branch of its backup and its own stopped `node`
+/// prove together. Damage costs only what no other copy has, and is listed in the warnings.
+#[doc(hidden)]
+#[compiled_once(not_send)]
+pub async fn restore_remains(
+    branch: Option<&Location>,
+    node: Option<&Path>,
+    policy: &Policy,
+    folder: &Path,
+    is_drill: bool,
+    progress: Progress<'_>,
+) -> anyhow::Result<Restored> {
+    let request = RestoreRequest {
+        folder,
+        generation: None,
+        reapply_from: &[],
+    };
+
+    // Without damage, this is the faster way.
+    if let (Some(branch), None) = (branch, node)
+        && !has_corrupt_segment(branch).await?
+    {
+        match Box::pin(restore_branch(branch, policy, request, is_drill, progress)).await {
+            Err(error) if error.is::<DamagedFile>() => {}
+            outcome => return outcome,
+        }
+    }
+
+    let nothing = tempfile::tempdir()?;
+    let empty = Location::open(&nothing.path().to_string_lossy(), None, false)?;
+    let location = branch.unwrap_or(&empty);
+    let plan = Plan::from_remains(location, node, policy, request, is_drill).await?;
+    Box::pin(run(plan, policy, progress)).await
+}
+
+async fn has_corrupt_segment(branch: &Location) -> anyhow::Result<bool> {
+    let size = ManifestState::find(&branch.storage)
+        .await?
+        .require(&branch.storage)?
+        .size;
+    for first in tail::after(&branch.storage, size).await?.firsts {
+        if catch_damage(tail::load_after(branch, first, size).await)?.is_err() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 async fn restore_branch(
@@ -187,6 +239,8 @@ struct Plan<'a> {
     /// because today's policy may accept only later checkpoints.
     audited_size: u64,
     lacks_checkpoints: bool,
+    /// If set, the generation is empty, and all entries come from these.
+    remains: Option<Remains<'a>>,
     warnings: Vec<String>,
 }
 
@@ -216,6 +270,7 @@ impl<'a> Plan<'a> {
             generation: *generation.context("no such generation: see `candor backup list`")?,
             audited_size: manifest.size,
             lacks_checkpoints: false,
+            remains: None,
             location,
             request,
             is_drill,
@@ -224,6 +279,44 @@ impl<'a> Plan<'a> {
         };
         plan.avoid_later_damage().await?;
         Ok(plan)
+    }
+
+    async fn from_remains(
+        location: &'a Location,
+        node: Option<&'a Path>,
+        policy: &'a Policy,
+        request: RestoreRequest<'a>,
+        is_drill: bool,
+    ) -> anyhow::Result<Self> {
+        let published = ManifestState::find(&location.storage).await?;
+        let warnings = published.damaged.iter().map(ToString::to_string).collect();
+        let manifest = published.manifest.unwrap_or_default();
+        let mut generation = Generation::after(&[], 0, Micros(0));
+        generation.number = manifest
+            .generations
+            .last()
+            .map_or(0, |newest| newest.number);
+
+        Ok(Self {
+            location,
+            request,
+            is_drill,
+            manifest: Manifest {
+                sealed: manifest.sealed,
+                values: manifest.values.clone(),
+                ..Manifest::default()
+            },
+            generation,
+            audited_size: 0,
+            lacks_checkpoints: true,
+            remains: Some(Remains {
+                location,
+                manifest,
+                node,
+                policy,
+            }),
+            warnings,
+        })
     }
 
     /// A damaged file of a later generation must not keep an earlier one from being restored.
@@ -281,19 +374,12 @@ impl<'a> Plan<'a> {
     ) -> anyhow::Result<Restored> {
         let location = self.location;
         let size = self.generation.entries;
-        if self.lacks_checkpoints {
-            audit.end_at(self.audited_size);
-        }
-
-        let mut later = self.read_later_generations().await?;
-        let nodes = self.read_sources(&mut later, sources).await?;
+        let (mut later, nodes) = self.read_later_entries(sources).await?;
         self.apply_removals(&mut later).await?;
         let redo = later.redo();
         let surviving = &later.surviving;
         let expired = &surviving.expired;
 
-        audit.expect_values(size);
-        audit.list_erasures(size);
         self.write_entries(&mut node, &mut audit, expired).await?;
         if surviving.size() > size {
             audit.list_erasures(u64::MAX);
@@ -316,19 +402,20 @@ impl<'a> Plan<'a> {
         }
 
         let write = |values: &[Value]| write_values(&mut node, values);
-        let (mut outputs, corrupt) =
+        let (mut outputs, mut corrupt) =
             read_values(&mut expected, location, manifest, size, expired, write).await?;
         let awaited = expected.awaited();
         let mut lost = Vec::new();
+        let is_generation_damaged = !corrupt.is_empty();
         if surviving.size() > size {
-            self.write_later_values(&mut node, &mut expected, sources)
-                .await?;
+            let later_values = self.write_later_values(&mut node, &mut expected, sources);
+            corrupt.extend(later_values.await?);
             lost = write_node_values(&mut node, &mut expected, surviving.lines()?, &nodes)?;
             outputs += awaited - expected.awaited() - u64::try_from(lost.len())?;
         }
 
         let missing_outputs = match expected.awaited() {
-            _ if !corrupt.is_empty() => {
+            _ if is_generation_damaged => {
                 let absent = settle_absent(&mut expected, location, manifest).await?;
                 let damaged = self.find_damaged_values(&mut node, &mut expected, expired, &nodes);
                 lost.extend(damaged.await?);
@@ -345,9 +432,9 @@ impl<'a> Plan<'a> {
             lost,
             is_drill: self.is_drill,
         };
-        let unseen = later.unseen();
+        let later_size = redo.later_size.unwrap_or(0);
         self.warnings.extend(corrupt.iter().map(describe_salvage));
-        self.warn_of_losses(&redo, &continuation, sealed, unseen, on_hold.len());
+        self.warn_of_losses(&redo, &continuation, sealed, later.unseen(), on_hold.len());
 
         // Its files are in the node's directory.
         drop(later);
@@ -366,8 +453,25 @@ impl<'a> Plan<'a> {
             entries_to_reapply: redo.entries.len(),
             continued_entries: continuation.size - size,
             lost_values: continuation.lost.len(),
+            lost_entries: later_size.saturating_sub(continuation.size),
             warnings: std::mem::take(&mut self.warnings),
         })
+    }
+
+    /// Returns what follows the generation, and the stores of the nodes among its sources.
+    async fn read_later_entries(
+        &mut self,
+        sources: &[EntrySource],
+    ) -> anyhow::Result<(LaterEntries, Vec<NodeCopy>)> {
+        if let Some(remains) = &self.remains {
+            let (later, node, warnings) = remains.collect(self.request.folder).await?;
+            self.warnings.extend(warnings);
+            return Ok((later, Vec::from_iter(node)));
+        }
+
+        let mut later = self.read_later_generations().await?;
+        let nodes = self.read_sources(&mut later, sources).await?;
+        Ok((later, nodes))
     }
 
     /// Notes where the generation ends, and reads the entries of later ones.
@@ -427,6 +531,12 @@ impl<'a> Plan<'a> {
         expired: &ExpiredSet,
     ) -> anyhow::Result<()> {
         let size = self.generation.entries;
+        if self.lacks_checkpoints {
+            audit.end_at(self.audited_size);
+        }
+        audit.expect_values(size);
+        audit.list_erasures(size);
+
         let mut reader = self.entries(0..size, expired);
         while let Some(lines) = reader.next().await? {
             for line in &lines {
@@ -523,13 +633,14 @@ impl<'a> Plan<'a> {
         Ok(lost)
     }
 
-    /// Writes the awaited values that the tail or a newer backup has.
+    /// Writes the awaited values that the tail or a newer backup has. Returns the damaged files.
     async fn write_later_values(
         &self,
         node: &mut Restore<RealEnv>,
         expected: &mut AuditState,
         sources: &[EntrySource],
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Vec<DamagedFile>> {
+        let mut damaged = Vec::new();
         let mut write_awaited = |values: Vec<Value>| {
             let mut awaited = Vec::new();
             for value in values {
@@ -549,17 +660,22 @@ impl<'a> Plan<'a> {
                 .iter()
                 .filter(|stored| stored.entries.end > size)
             {
-                let (values, _) = load_values(location, &stored.file).await?;
+                let (values, damage) =
+                    match catch_damage(load_values(location, &stored.file).await)? {
+                        Ok(loaded) => loaded,
+                        Err(missing) if self.remains.is_some() => (Vec::new(), Some(missing)),
+                        Err(missing) => return Err(missing.into()),
+                    };
                 write_awaited(values)?;
+                damaged.extend(damage);
             }
             for first in tail::after(&location.storage, manifest.size).await?.firsts {
-                let segment = tail::load_after(location, first, manifest.size).await;
-                if let Ok(Some(segment)) = catch_damage(segment)? {
+                if let Some((segment, _)) = tail::salvage(location, first).await? {
                     write_awaited(segment.values)?;
                 }
             }
         }
-        Ok(())
+        Ok(damaged)
     }
 
     /// Writes the checkpoints, and returns the time of the last.

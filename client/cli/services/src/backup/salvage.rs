@@ -22,6 +22,11 @@ pub(super) async fn load_values(
     }
 }
 
+#[cfg(feature = "server")]
 pub(super) fn describe_salvage(damage: &DamagedFile) -> String {
-    format!("{damage}; its intact contents are restored")
+    if damage.is_corrupt {
+        format!("{damage}; its intact contents are restored")
+    } else {
+        damage.to_string()
+    }
 }

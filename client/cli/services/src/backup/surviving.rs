@@ -90,6 +90,10 @@ impl Surviving {
         Ok(())
     }
 
+    pub(super) fn has_checkpoint(&self, size: u64) -> bool {
+        self.checkpoints.contains_key(&size)
+    }
+
     /// Gives up all entries.
     pub(super) fn discard(&mut self) {
         self.size = self.first;

@@ -19,7 +19,7 @@ use candor_storage::Storage;
 
 use super::checkpoints::ParsedCheckpoint;
 use super::damage::{DamagedFile, catch_damage};
-use super::encoding::{Value, decode_notes, decode_values, encode_notes, encode_values, lines};
+use super::encoding::{Value, decode_notes, encode_notes, encode_values, lines, salvage_values};
 use super::location::Location;
 use super::published::{TAIL, tail_first};
 
@@ -95,21 +95,23 @@ impl Segment {
         if *digest != sha3_256(body) {
             return None;
         }
+        Self::decode_unchecked(bytes).filter(|segment| !segment.checkpoints.is_empty())
+    }
 
+    fn decode_unchecked(bytes: &Bytes) -> Option<Self> {
+        let body = bytes.get(MAGIC.len() + 32..)?;
         let mut body = Reader::new("segment", body);
         let first = body.varint().ok()?;
         let mut part = || Some(bytes.slice_ref(body.varint_bytes().ok()?));
         let entries = part()?;
         let notes = decode_notes(&part()?).ok()?.into_iter();
-        let checkpoints = notes.map(ParsedCheckpoint::parse);
-        let segment = Self {
+        Some(Self {
             first,
             entries,
-            checkpoints: checkpoints.collect::<Result<_, _>>().ok()?,
-            values: decode_values(&part()?).ok()?,
+            checkpoints: notes.flat_map(ParsedCheckpoint::parse).collect(),
+            values: salvage_values(&part()?),
             audit: part()?.to_vec(),
-        };
-        (!segment.checkpoints.is_empty()).then_some(segment)
+        })
     }
 }
 
@@ -170,6 +172,34 @@ pub(super) async fn load_after(
         Err(error) if first < size && error.is::<DamagedFile>() => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+/// Loads a segment with its damage, if it has any. Nothing in a corrupt one can be trusted, and one
+/// whose lengths are damaged too is empty. Returns `None` if it is missing.
+#[cfg(feature = "server")]
+pub(super) async fn salvage(
+    location: &Location,
+    first: u64,
+) -> anyhow::Result<Option<(Segment, Option<DamagedFile>)>> {
+    let damage = match catch_damage(Segment::load(location, first).await)? {
+        Ok(segment) => return Ok(Some((segment, None))),
+        Err(damage) => damage,
+    };
+
+    let bytes = location.storage.read(&name(first)).await?;
+    let empty = || Segment {
+        first,
+        entries: Bytes::new(),
+        checkpoints: Vec::new(),
+        values: Vec::new(),
+        audit: Vec::new(),
+    };
+    Ok(bytes.map(|bytes| {
+        (
+            Segment::decode_unchecked(&bytes).unwrap_or_else(empty),
+            Some(damage),
+        )
+    }))
 }
 
 /// Finds the segments that a generation of `size` entries supersedes. Call it after a write, whose

@@ -80,7 +80,7 @@ fn four_commands_lead_from_nothing_to_a_call_that_is_shown_anchored_and_backed_u
 
     // Nothing has failed, but without a witness the check is incomplete.
     let doctor = "candor doctor > report || { [ $? = 3 ] && cat report; }";
-    let report = network.until(doctor, "backup was restored on trial");
+    let report = network.until(doctor, "backup was read back on schedule");
     for (role, host) in [("gateway", &one), ("console", &two), ("backup", &three)] {
         let line = format!("the {role} on {host} is healthy");
         assert!(report.contains(&line), "{report}");

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -20,11 +21,11 @@ use candor_storage::file::{self, AtomicWrite};
 use serde::{Deserialize, Serialize};
 
 use crate::retention::DAY_MICROS;
-use crate::web::Shared;
 use crate::web::error::{PageError, render};
 use crate::web::health::is_token_refused;
 use crate::web::origin::secure_attribute;
 use crate::web::session::{self, new_secret};
+use crate::web::{Console, Shared};
 
 pub(super) const PATH: &str = "/invitation";
 pub(super) const LIFETIME_DAYS: u64 = 7;
@@ -109,10 +110,13 @@ fn files(folder: &Path) -> impl Iterator<Item = (PathBuf, Invitation)> + use<> {
 }
 
 /// Deletes the token of each invitation that has expired. There is no other copy of it.
-pub(in crate::web) async fn discard_expired(folder: PathBuf) {
+pub(in crate::web) async fn discard_expired(console: Arc<Console>) {
     loop {
-        for (path, mut invitation) in files(&folder) {
-            if !invitation.has_expired() || invitation.token.is_empty() {
+        for (path, mut invitation) in files(&console.folder) {
+            if !invitation.has_expired()
+                || invitation.token.is_empty()
+                || console.clock_doubt().is_some()
+            {
                 continue;
             }
             invitation.token.clear();

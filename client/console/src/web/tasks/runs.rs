@@ -19,9 +19,9 @@ use tokio::task::block_in_place;
 
 use super::{pluralize, record_task};
 use crate::replica::CheckResult;
-use crate::retention::Rules;
 use crate::retention::expiry::{self, recorder::Cluster};
 use crate::retention::schedule::{self, Run, Schedule, follows_another_run, next_hour};
+use crate::retention::{DAY_MICROS, Rules};
 use crate::settings::Change;
 use crate::sql::{Engine, Limits};
 use crate::web::administrator::save;
@@ -362,6 +362,17 @@ async fn run_if_due(console: &Arc<Console>) -> anyhow::Result<()> {
     if due()?.is_none() {
         return Ok(());
     }
+
+    if let Some(doubt) = console.clock_doubt() {
+        bail!(doubt);
+    }
+    // A ledger that is in use is sealed at least every few minutes.
+    let sealed = console.replica.snapshot()?.checkpoint.sealed();
+    ensure!(
+        now().0.saturating_sub(sealed.0) < DAY_MICROS,
+        "the run waits, because this console's clock is over a day ahead of the ledger's last \
+         checkpoint: check the clock, and that the ledger is running"
+    );
 
     let running = Arc::clone(&console.tasks.runs.running).lock_owned().await;
     // It may have been switched off during a user's run.

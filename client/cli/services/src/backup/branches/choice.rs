@@ -77,7 +77,7 @@ impl Branches {
     #[compiled_once]
     pub async fn in_use(&self) -> anyhow::Result<&Branch> {
         let mut used = Vec::new();
-        for branch in self.all() {
+        for branch in self.candidates() {
             if branch.problem.is_some() {
                 bail!(
                     "a branch is damaged, so choose the one that was last in use with `--branch NAME`:{}",
@@ -107,12 +107,13 @@ impl Branches {
 
         // A later restore has the same records, and the checkpoints of the evidence made since.
         let continues = |branch: &&Branch| branch.continues(last);
-        Ok(self.later.iter().rfind(continues).unwrap_or(last))
+        Ok(self.candidates().filter(continues).last().unwrap_or(last))
     }
 
     fn require_none_missing_after(&self, chosen: &Branch) -> anyhow::Result<()> {
         let ended = name_at(chosen.sealed().unwrap_or_default());
-        if let Some(name) = self.deleted.iter().rfind(|name| **name > ended) {
+        let is_missed = |name: &&String| **name > ended && !self.rejected.contains(*name);
+        if let Some(name) = self.deleted.iter().rfind(is_missed) {
             bail!(
                 "the ledger went on in the branch `{name}`, whose folder is missing. To restore an \
                  older one, without the later records and erasures, pass `--branch NAME`:{}",
@@ -125,6 +126,7 @@ impl Branches {
     async fn require_no_successor(&self, own: &Branch, policy: &Policy) -> anyhow::Result<()> {
         for branch in self.later.iter().rev() {
             if !branch.continues(own)
+                || self.rejected.contains(&branch.name)
                 || (own.end.is_some() && !branch.was_used().await.unwrap_or(true))
             {
                 continue;

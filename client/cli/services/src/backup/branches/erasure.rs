@@ -1,8 +1,9 @@
 //! Carries a branch's erasures and expiries to the other branches, which hold copies of its data.
 //!
-//! They reach the branches that began later, and those that had ended before. So a copy for practice
-//! never reaches a ledger that goes on. If a branch was in use after all, its next run copies what
-//! it lacks from its nodes again.
+//! A restored directory reaches all of them, because its first erasure has made it their successor.
+//! Any other ledger may be a copy for practice, so it leaves alone an older branch that has grown since
+//! its own began. If a branch's ledger is chosen after all, its next run copies what it lacks from its
+//! nodes again.
 //!
 //! ```text
 //! reached/NAME   in a branch: how many entries of the branch NAME were applied to it
@@ -17,7 +18,7 @@ use candor_ledger::recovery::ACTOR;
 
 use super::{Branch, Branches, MAIN};
 use crate::backup::audit::references;
-use crate::backup::directory::DirectoryId;
+use crate::backup::damage::catch_damage;
 use crate::backup::encoding::{
     Reference, ValueName, decode_prefixes, decode_values, digest_prefix, encode_references,
 };
@@ -46,8 +47,15 @@ pub(in crate::backup) async fn reach_others(
     let own = branches.named(name)?;
 
     let mut retained = Vec::new();
+    if branches.rejected.contains(name) {
+        return Ok(retained);
+    }
+
     for other in branches.all() {
-        let is_reached = other.began() > own.began() || other.ended_before(own);
+        let is_reached = own.may_succeed
+            || branches.rejected.contains(&other.name)
+            || other.began() > own.began()
+            || other.ended_before(own);
         if other.name != own.name
             && is_reached
             && let Err(error) = Box::pin(reach(own, manifest, other)).await
@@ -69,9 +77,6 @@ async fn reach(own: &Branch, manifest: &Manifest, other: &Branch) -> anyhow::Res
         if let Some(problem) = &other.problem {
             bail!("{problem}");
         }
-        if other.began() < own.began() {
-            require_gone(own, other).await?;
-        }
 
         remove_values(other, &deletions.erased).await?;
         if deletions.has_expiry {
@@ -81,21 +86,6 @@ async fn reach(own: &Branch, manifest: &Manifest, other: &Branch) -> anyhow::Res
     storage
         .write(&progress, manifest.size.to_string().into())
         .await
-}
-
-/// A ledger that is only closed adds nothing to its branch either.
-async fn require_gone(own: &Branch, other: &Branch) -> anyhow::Result<()> {
-    let Some(directory) = DirectoryId::of_branch(&other.location).await? else {
-        return Ok(());
-    };
-
-    let is_own = DirectoryId::of_branch(&own.location).await?.as_ref() == Some(&directory);
-    ensure!(
-        is_own || !directory.has_records(),
-        "its ledger is still in `{}`; delete that directory if this one has replaced it",
-        directory.path.display()
-    );
-    Ok(())
 }
 
 impl Deletions {
@@ -138,11 +128,13 @@ async fn remove_values(branch: &Branch, erased: &BTreeSet<ValueName>) -> anyhow:
     let mut is_changed = location.storage.len(UNFINISHED).await?.is_some();
 
     for stored in std::mem::take(&mut manifest.values) {
-        let may_have = match &stored.digests {
-            Some(digests) => decode_prefixes(&location.load(digests).await?)
-                .any(|prefix| prefixes.contains(prefix)),
-            None => true,
+        let digests = match &stored.digests {
+            Some(file) => catch_damage(location.load(file).await)?.ok(),
+            None => None,
         };
+        let may_have = digests.is_none_or(|digests| {
+            decode_prefixes(&digests).any(|prefix| prefixes.contains(prefix))
+        });
         let mut values = if may_have {
             decode_values(&location.load(&stored.file).await?)?
         } else {

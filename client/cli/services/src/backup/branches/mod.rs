@@ -22,6 +22,7 @@ use candor_macros::compiled_once;
 
 use super::checkpoints::ParsedCheckpoint;
 use super::continuity::ends_of;
+use super::directory::Writer;
 use super::history::History;
 use super::location::Location;
 use super::manifest::Manifest;
@@ -30,6 +31,7 @@ use crate::human::Count;
 
 mod choice;
 pub(super) mod erasure;
+pub(super) mod rivals;
 pub(super) mod writer;
 
 const MAIN: &str = "main";
@@ -42,6 +44,8 @@ pub struct Branches {
     later: Vec<Branch>,
     /// The listed branches whose directories are gone.
     deleted: Vec<String>,
+    /// The branches that the owner has decided against.
+    rejected: BTreeSet<String>,
 }
 
 /// One history of a ledger.
@@ -55,6 +59,8 @@ pub struct Branch {
     end: Option<ParsedCheckpoint>,
     /// Why it cannot be read.
     problem: Option<String>,
+    /// Whether its first change makes it a successor. A cluster's or that of release 0.4.0 does not.
+    may_succeed: bool,
 }
 
 impl Branches {
@@ -89,7 +95,9 @@ impl Branches {
         }
 
         let mut main = Branch::new(MAIN.to_owned(), root.branch(None, false)?);
+        let mut rejected = BTreeSet::new();
         if !later.is_empty() || !deleted.is_empty() {
+            rejected = rivals::read_rejected(root).await?;
             for branch in later.iter_mut().chain([&mut main]) {
                 branch.problem = branch
                     .load(root)
@@ -103,6 +111,7 @@ impl Branches {
             main,
             later,
             deleted,
+            rejected,
         })
     }
 
@@ -144,6 +153,7 @@ impl Branch {
             changes: Vec::new(),
             end: None,
             problem: None,
+            may_succeed: false,
         }
     }
 
@@ -151,6 +161,8 @@ impl Branch {
         if self.name != MAIN {
             let file = format!("{LIST}/{}", self.name);
             self.changes = root.read(&file, |bytes| decode_changes(&bytes)).await?;
+            let writer = Writer::of(&self.location).await?;
+            self.may_succeed = writer.is_some_and(|writer| writer.is_restored);
         }
         self.end = ends_of(&self.location, &self.manifest().await?)
             .await?

@@ -229,6 +229,8 @@ mod tests {
         let location = &Location::open(folder.path().to_str().unwrap(), None, false).unwrap();
         let context = Context {
             // Merging asks no node.
+            erased_by_rivals: &std::collections::BTreeSet::new(),
+            is_continuous: false,
             cluster: &Cluster(Source::new("http://127.0.0.1:1", None, CALL_TIMEOUT).unwrap()),
             root: location,
             branch: "main",

@@ -18,15 +18,18 @@ use candor_client::{Config, TlsFiles};
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
+use candor_storage::Storage;
 
 use self::cluster::{CALL_TIMEOUT, Cluster};
 use self::schedule::DueCheck;
 use super::audit::{Audit, AuditSummary, NotProved};
 use super::branches::erasure::reach_others;
+use super::branches::rivals::erased_by_rivals;
 use super::branches::writer::OwnBranch;
 use super::checkpoints::thin;
 use super::continuity::require_continued;
 use super::damage::{DamagedFile, catch_damage};
+use super::encoding::ValueName;
 use super::expiry::Removals;
 #[cfg(feature = "server")]
 use super::keys::{self, Owner};
@@ -127,6 +130,7 @@ pub async fn create(
         location,
         options,
         progress,
+        false,
     ))
     .await
 }
@@ -139,11 +143,16 @@ pub(super) async fn create_for(
     root: &Location,
     options: &Options,
     progress: Progress<'_>,
+    is_continuous: bool,
 ) -> anyhow::Result<Created> {
     let cluster = Cluster::connect(settings, tls, CALL_TIMEOUT)?;
     let branch = OwnBranch::find(root, &cluster.0).await?;
     let location = &branch.open(root, true)?;
     branch.announce(root).await?;
+
+    // A damaged branch of another directory must not stop this one's backup.
+    let erased_by_rivals =
+        catch_damage(erased_by_rivals(root, &branch.name).await)?.unwrap_or_default();
 
     // Nodes store checkpoints without the cosignatures of witnesses.
     let policy = Policy::parse(&settings.policy)?.without_witnessed();
@@ -158,6 +167,8 @@ pub(super) async fn create_for(
         options,
         progress,
         started: now(),
+        erased_by_rivals: &erased_by_rivals,
+        is_continuous,
     };
 
     let mut suspects = BTreeSet::new();
@@ -227,6 +238,9 @@ struct Context<'a> {
     options: &'a Options,
     progress: Progress<'a>,
     started: Micros,
+    erased_by_rivals: &'a BTreeSet<ValueName>,
+    /// Whether a service makes the runs, whose health a lock that will end must not spoil.
+    is_continuous: bool,
 }
 
 struct Run<'a> {
@@ -489,7 +503,8 @@ impl<'a> Run<'a> {
             "erased contents or expired entries may remain in {place}: {reason}. Each run tries \
              again (docs/operate/backup.md, Erasure)"
         );
-        if self.context.options.accept_retained {
+        let will_end = self.context.is_continuous && Storage::is_known_lock(reason);
+        if will_end || self.context.options.accept_retained {
             self.warnings.push(problem);
         } else {
             self.failures.push(problem);

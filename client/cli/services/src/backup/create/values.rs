@@ -25,8 +25,11 @@ impl Run<'_> {
         wanted: Vec<Reference>,
         checked: u64,
     ) -> anyhow::Result<()> {
-        let mut wanted = distinct(wanted).into_iter().peekable();
-        let mut absent = Vec::new();
+        let is_erased =
+            |reference: &Reference| self.context.erased_by_rivals.contains(&reference.name);
+        let (mut absent, wanted): (Vec<_>, Vec<_>) =
+            distinct(wanted).into_iter().partition(is_erased);
+        let mut wanted = wanted.into_iter().peekable();
         while wanted.peek().is_some() {
             let mut part = Vec::new();
             let mut bytes = 0;
