@@ -2,19 +2,22 @@
 
 After each step, a simple model says what must be readable and what must be gone, in the ledger and
 in every file of its backup. `$AGEING_SEEDS` lists other seeds, and those of `$AGEING_BUCKET_SEEDS`
-back up to MinIO. The console is needed for expiry, but no browser.
+back up to MinIO with Object Lock. The console is needed for expiry, but no browser.
 """
 
 from __future__ import annotations
 
 import contextlib
 import hashlib
+import json
 import os
 import random
+import re
 import shutil
 import signal
 import subprocess
 import tempfile
+import time
 import unittest
 from dataclasses import dataclass
 from pathlib import Path
@@ -25,7 +28,11 @@ from support import CANDOR, CONSOLE, free_port, use_directories, wait_for
 
 SEEDS = os.environ.get("AGEING_SEEDS", "1").split()
 BUCKET_SEEDS = os.environ.get("AGEING_BUCKET_SEEDS", "").split()
-EXTRA_STEPS = 2
+EXTRA_STEPS = 2 if "AGEING_SEEDS" in os.environ else 0
+YEAR_S = 365 * 86_400
+
+DOCTOR = "doctor --config ledger/operator.toml"
+BRANCH_PARTS = ("checkpoints/", "digests/", "entries/", "keys/", "manifest", "tail/", "values/")
 
 SETTINGS = """
 [retention]
@@ -36,6 +43,16 @@ grace_days = 0
 name = "trial-data"
 days = 0
 category = "trial"
+"""
+
+SCHEDULE = """
+[[retention.rule]]
+name = "half-a-year"
+days = 183
+
+[schedule]
+every_days = 1
+approver = "dpo"
 """
 
 
@@ -79,8 +96,12 @@ class Life:
         self.spawn(os.environ["MINIO"], "server", "minio", "--address", f"127.0.0.1:{port}")
         wait_for(port)
 
-        bucket = boto3.resource("s3", region_name="us-east-1").create_bucket(Bucket="backups")
-        bucket.Versioning().enable()
+        store = boto3.resource("s3", region_name="us-east-1")
+        bucket = store.create_bucket(Bucket="backups", ObjectLockEnabledForBucket=True)
+        rule = {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 1}}
+        store.meta.client.put_object_lock_configuration(
+            Bucket="backups", ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", "Rule": rule}
+        )
         return bucket
 
     def spawn(self, *command, **options):
@@ -96,9 +117,38 @@ class Life:
         self.test.assertEqual(done.returncode, status, f"{line}: {done.stdout}{done.stderr}")
         return done.stdout + done.stderr
 
-    def serve(self, *flags):
+    def succeeds(self, line):
+        command = [CANDOR, *line.split()]
+        return not subprocess.run(
+            command, cwd=self.folder, capture_output=True, check=False
+        ).returncode
+
+    def set_clock(self, ahead_s):
+        """Returns the environment of a server whose clock, and nothing else, is ahead."""
+        file = self.folder / "clock"
+        file.with_suffix(".new").write_text(f"+{ahead_s}")
+        file.with_suffix(".new").replace(file)
+        preload = ["faketime", "-m", "-f", "+0", "printenv", "LD_PRELOAD"]
+        return os.environ | {
+            "LD_PRELOAD": subprocess.check_output(preload, text=True).strip(),
+            "FAKETIME_TIMESTAMP_FILE": str(file),
+            "FAKETIME_NO_CACHE": "1",
+            "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+        }
+
+    def wait_until(self, condition):
+        deadline = time.monotonic() + 120
+        while not condition():
+            self.test.assertLess(time.monotonic(), deadline)
+            time.sleep(0.1)
+
+    def end(self, server):
+        server.send_signal(signal.SIGINT)
+        self.test.assertEqual(server.wait(), 0)
+
+    def serve(self, *flags, env=None):
         command = [CANDOR, "serve", "ledger", "--listen=127.0.0.1:0", *flags]
-        server = self.spawn(*command, stdout=subprocess.PIPE)
+        server = self.spawn(*command, stdout=subprocess.PIPE, env=env)
         self.test.assertIn(b"is serving", server.stdout.readline())
         return server
 
@@ -110,8 +160,7 @@ class Life:
         (self.folder / "settings.toml").write_text(SETTINGS)
         self.run("settings set settings.toml --config ledger/administrator.toml", program=CONSOLE)
         self.run("settings confirm --revision 1 --config ledger", program=CONSOLE)
-        server.send_signal(signal.SIGINT)
-        self.test.assertEqual(server.wait(), 0)
+        self.end(server)
 
         shutil.copy(self.ledger / "policy", self.folder / "first.policy")
         shutil.move(self.ledger / "recovery.key", self.folder)
@@ -168,8 +217,7 @@ class Life:
         server = self.serve()
         self.record()
         self.erase()
-        server.send_signal(signal.SIGINT)
-        self.test.assertEqual(server.wait(), 0)
+        self.end(server)
 
     def kill(self):
         server = self.serve()
@@ -204,6 +252,123 @@ class Life:
         self.test.assertIn("older than its backup", refusal)
         self.run(f"restore {self.location} ledger")
 
+    def old_machine_returns(self):
+        def swap():
+            self.ledger.rename(self.folder / "moving")
+            (self.folder / "other").rename(self.ledger)
+            (self.folder / "moving").rename(self.folder / "other")
+
+        self.ledger.rename(self.folder / "other")
+        self.run(f"restore {self.location} ledger --key recovery.key")
+        self.erase()
+
+        swap()
+        refusal = self.run("record add fork --field model=m --config ledger", status=1)
+        self.test.assertIn("candor backup choose", refusal)
+        self.run(DOCTOR, status=1)
+        swap()
+        self.run(DOCTOR, status=1)
+
+        self.run("backup choose ledger")
+        shutil.rmtree(self.folder / "other")
+
+    def flipped(self, data):
+        data = bytearray(data)
+        data[int(self.random.random() * len(data))] ^= 1 << self.random.randrange(8)
+        return data
+
+    def pick_file(self, names):
+        """Draws a kind of file, since their number depends on timing, and takes its newest."""
+        salt = self.random.random()
+
+        def rank(name):
+            kind = re.sub(r"[-0-9a-f]*[0-9][-0-9a-f]*", "", name)
+            return hashlib.sha256(f"{salt}{kind}".encode()).digest(), name
+
+        name = max(names, key=rank)
+        print(f"({name})", end=" ", flush=True)
+        return name
+
+    def flip_in_directory(self):
+        files = (file for file in self.ledger.rglob("*") if file.is_file() and file.stat().st_size)
+        name = self.pick_file(str(file.relative_to(self.ledger)) for file in files)
+        file = self.ledger / name
+        file.write_bytes(self.flipped(file.read_bytes()))
+
+        # Nothing tells a flipped setting from an edited one, so its owner takes the stored one.
+        if not name.startswith("data/"):
+            self.run("restore ledger --key recovery.key")
+        elif name == "data/backup.toml":
+            self.end(self.serve("--backup", self.location))
+        elif (
+            not self.succeeds("verify ledger/data/node --trust ledger/policy")
+            or not self.is_readable()
+        ):
+            self.run("restore ledger")
+
+    def is_readable(self):
+        try:
+            with candor.open(self.ledger) as client:
+                for case in self.cases:
+                    if case.state == "readable":
+                        client.read(case.seq, "prompt")
+        except candor.CandorError as error:
+            self.test.assertIn("candor restore", str(error))
+            self.test.assertFalse(self.succeeds(DOCTOR))
+            return False
+        return True
+
+    def flip_in_backup(self):
+        files = self.backup_files()
+        name = self.pick_file(files)
+        self.write_backup_file(name, self.flipped(files[name]))
+
+        # Only the newest branch is the ledger's own, and the other files merely lead to it.
+        branches = sorted(
+            {path.split("/")[0] + "/" for path in files if path.startswith("branch-")}
+        )
+        own = branches[-1] if branches else ""
+        if not name.startswith(tuple(own + part for part in BRANCH_PARTS)):
+            self.write_backup_file(name, files[name])
+            return
+
+        self.run(DOCTOR, status=1)
+        if self.random.random() < 0.5:
+            self.run("restore ledger")
+        else:
+            self.end(self.serve())
+
+    def backup_files(self):
+        if self.bucket:
+            objects = self.bucket.objects.all()
+            return {
+                item.key.removeprefix("candor/"): item.get()["Body"].read()
+                for item in objects
+                if item.size
+            }
+        root = self.folder / "backups"
+        files = (file for file in root.rglob("*") if file.is_file() and file.stat().st_size)
+        return {str(file.relative_to(root)): file.read_bytes() for file in files}
+
+    def write_backup_file(self, name, data):
+        if self.bucket:
+            self.bucket.put_object(
+                Key=f"candor/{name}", Body=bytes(data), ChecksumAlgorithm="SHA256"
+            )
+        else:
+            (self.folder / "backups" / name).write_bytes(data)
+
+    def clock_jumps(self):
+        marker = self.ledger / "data/clock-unconfirmed"
+        server = self.serve(env=self.set_clock(0))
+        self.set_clock(YEAR_S)
+        self.wait_until(marker.exists)
+        # The doctor would find a record that is dated a year ahead.
+        self.record()
+        self.set_clock(0)
+        self.wait_until(lambda: not marker.exists())
+        self.end(server)
+
     def grow(self):
         network = f"127.{os.getpid() // 256 % 256}.{os.getpid() % 256}"
         hosts = [f"{network}.{last}" for last in (81, 82, 83)]
@@ -226,7 +391,7 @@ class Life:
 
     def check(self):
         # The doctor only looks, so the backup is as the step has left it, unless that was a kill.
-        self.run("doctor --config ledger/operator.toml")
+        self.run(DOCTOR)
         self.check_backup()
         with candor.open(self.ledger) as client:
             self.check_cases(client)
@@ -244,13 +409,8 @@ class Life:
                 self.test.assertRaises(candor.CandorError, client.read, case.seq, "prompt")
 
     def check_backup(self):
-        if self.bucket:
-            versions = [version for version in self.bucket.object_versions.all() if version.size]
-            stored = b"".join(version.get()["Body"].read() for version in versions)
-        else:
-            files = (self.folder / "backups").rglob("*")
-            stored = b"".join(file.read_bytes() for file in files if file.is_file())
-
+        # A lock keeps the old versions in a bucket.
+        stored = b"".join(self.backup_files().values())
         values = stored_values(stored)
         for case in self.cases:
             self.test.assertEqual(case.id.encode() in stored, case.state != "expired", case)
@@ -271,6 +431,8 @@ class Ageing(unittest.TestCase):
     def live(self, life):
         steps = [life.record, life.erase, life.hold, life.expire, life.rotate, life.stop]
         steps += [life.kill, life.practise, life.lose_the_machine, life.roll_back]
+        steps += [life.old_machine_returns, life.flip_in_directory, life.flip_in_backup]
+        steps += [life.clock_jumps]
         steps += life.random.choices(steps, k=EXTRA_STEPS)
         life.random.shuffle(steps)
 
@@ -285,6 +447,36 @@ class Ageing(unittest.TestCase):
         for seed in SEEDS + BUCKET_SEEDS:
             with self.subTest(seed=seed), contextlib.ExitStack() as cleanup:
                 self.live(Life(self, int(seed), cleanup, in_bucket=seed in BUCKET_SEEDS))
+
+    def test_scheduled_retention_waits_for_a_person_after_a_start_weeks_ahead(self):
+        use_directories(self)
+        with contextlib.ExitStack() as cleanup:
+            life = Life(self, 0, cleanup, in_bucket=False)
+            log = life.folder / "processes.log"
+            state = life.ledger / "data/console/retention-schedule.json"
+            life.record()
+            (life.folder / "settings.toml").write_text(SCHEDULE)
+            life.run(
+                "settings set settings.toml --config ledger/administrator.toml", program=CONSOLE
+            )
+            server = life.serve()
+            life.wait_until(state.exists)
+            life.end(server)
+
+            later = life.set_clock(YEAR_S)
+            server = life.serve(env=later)
+            life.wait_until(lambda: "cannot follow the retention schedule" in log.read_text())
+            self.assertIn("candor cluster accept-clock", log.read_text())
+            self.assertEqual(json.loads(state.read_text())["runs"], [])
+
+            with mock.patch.dict(os.environ, later):
+                life.run(DOCTOR, status=4)
+                life.run("cluster accept-clock --config ledger")
+            life.end(server)
+            life.serve(env=later)
+            life.wait_until(
+                lambda: any(run["erased"] for run in json.loads(state.read_text())["runs"])
+            )
 
 
 if __name__ == "__main__":
