@@ -20,7 +20,7 @@ use crate::common::session::{block_on, read_text};
 /// branch in the same location. For a cluster, see `candor backup restore`.
 #[derive(Args)]
 #[command(
-    allow_missing_positional = true,
+    override_usage = "candor restore [OPTIONS] <LOCATION> <DIR>\n       candor restore [OPTIONS] <DIR>",
     after_help = "\
 Examples:
   candor restore /mnt/backups/candor ledger --key recovery.key
@@ -28,13 +28,13 @@ Examples:
   candor restore ledger"
 )]
 pub(crate) struct Arguments {
-    /// Backup directory or bucket. Without it, a damaged directory is rebuilt from all that its own
-    /// files and its backup, if it has one, prove together.
+    /// Backup directory or bucket. If a damaged ledger's directory is the only argument, it is rebuilt
+    /// from all that its own files and its backup, if it has one, prove together.
     #[arg(value_name = "LOCATION")]
-    location: Option<String>,
+    location: String,
     /// A new directory, or the ledger's own if it has lost its records or is older than its backup.
     #[arg(value_name = "DIR")]
-    directory: PathBuf,
+    directory: Option<PathBuf>,
     /// File with the recovery key. Default: use the keys that the directory has.
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
@@ -52,9 +52,14 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
         RecoveryKey::parse(&read_text(&path)?)
             .with_context(|| format!("`{}` is not a recovery key", path.display()))
     };
+    // With clap's `allow_missing_positional`, no option could stand between the two arguments.
+    let (location, directory) = match arguments.directory {
+        Some(directory) => (arguments.location, directory),
+        None => (String::new(), arguments.location.into()),
+    };
     let options = RestoreOptions {
-        location: arguments.location.unwrap_or_default(),
-        directory: arguments.directory,
+        location,
+        directory,
         key: arguments.key.map(read_key).transpose()?,
         branch: arguments.branch,
         is_drill: arguments.drill,

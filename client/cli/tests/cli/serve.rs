@@ -343,13 +343,11 @@ async fn a_replaced_directory_stops_at_the_first_change_in_its_successor_until_i
     let rename = |from: &str, to: &str| fs::rename(folder.join(from), folder.join(to)).unwrap();
     let doctor = "doctor --skip anchor,witnesses,services,disk --config";
     let is_in_backup = || {
-        succeed(
-            folder,
-            "restore backup drill --key recovery.key --drill --branch main",
-        );
-        let shown = succeed(folder, "record show first --contents --config drill");
+        let drill = "restore backup drill --key recovery.key --drill --branch main";
+        let is_there = !succeed(folder, drill).contains("a later erasure removed them")
+            && succeed(folder, "record show first --contents --config drill").contains("owes-4711");
         fs::remove_dir_all(folder.join("drill")).unwrap();
-        shown.contains("owes-4711")
+        is_there
     };
     start_backed_up(folder).await;
 
@@ -409,10 +407,10 @@ async fn a_directory_heals_from_its_backup_and_is_rebuilt_with_or_without_one() 
     let files = fs::read_dir(folder.join("backup/entries")).unwrap();
     let oldest = files.map(|file| file.unwrap().path()).min().unwrap();
     for (file, word) in [
-        (&oldest, "genesis"),
-        (&oldest, "origin"),
+        (&oldest, "cluster_id"),
+        (&oldest, "keys"),
         (&entries, "first"),
-        (&entries, "prompt"),
+        (&entries, "texts"),
     ] {
         flip_a_bit(file, at(word));
     }
