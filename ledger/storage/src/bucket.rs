@@ -23,6 +23,9 @@ use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+/// Starts the reason for a version that a lock keeps for a known time.
+pub(crate) const LOCKED: &str = "Object Lock keeps its version until";
+
 /// Long enough to transfer a pack of 256 MiB at 1 Mbit/s.
 pub(crate) const TRANSFER_TIMEOUT: &str = "40 minutes";
 /// The ID of an object that was stored without versioning.
@@ -213,7 +216,7 @@ impl Bucket {
         let (status, body) = self.request(&Method::GET, &path, &query, "").await.ok()?;
         let retention: ObjectRetention = parse_xml(status, &body).ok()?;
         let until: jiff::Timestamp = retention.retain_until_date.parse().ok()?;
-        (until > jiff::Timestamp::now()).then(|| format!("{} {until:.0}", crate::storage::LOCKED))
+        (until > jiff::Timestamp::now()).then(|| format!("{LOCKED} {until:.0}"))
     }
 
     /// Returns the retention of an object's current version, if the bucket locks new objects.

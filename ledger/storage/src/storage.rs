@@ -31,9 +31,6 @@ const SILENCE_MAX: Duration = Duration::from_mins(1);
 /// The slowest upload that still gets through, in bytes a second.
 const UPLOAD_RATE_MIN: u64 = 100_000;
 
-/// Starts the reason for a version that a lock keeps for a known time.
-pub(crate) const LOCKED: &str = "Object Lock keeps its version until";
-
 /// A local directory or, with the `s3` feature, a bucket.
 #[derive(Debug)]
 pub struct Storage {

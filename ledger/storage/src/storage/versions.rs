@@ -15,7 +15,8 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use candor_macros::compiled_once;
 
-use super::{Kind, LOCKED, Storage};
+use super::{Kind, Storage};
+use crate::bucket::LOCKED;
 #[cfg(feature = "s3")]
 use crate::{
     bucket::{NO_VERSION, NoVersionList},
