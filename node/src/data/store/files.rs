@@ -6,12 +6,12 @@ use candor_ledger::digest::ChainHash;
 use candor_ledger::tree::NodeHash;
 use parking_lot::{Mutex, RwLock};
 
-use super::archive::ArchiveTier;
+use super::archived::ArchiveTier;
 use super::checkpoints::Checkpoints;
 use super::compressed::CompressedFiles;
 use super::dirty::DirtyTracker;
 use super::entries::{ENTRIES_PER_FILE, EntryFiles};
-use super::expiry::Expiries;
+use super::expired::Expiries;
 use super::registry::DamageRegistry;
 use super::tree::{RecentNodes, TreeFiles};
 use super::values::{HashedValue, PACK_BYTES_MAX, PackWriter, ValueId, Values};

@@ -11,7 +11,7 @@ use candor_ledger::expiry::hashes_of;
 use candor_ledger::ids::{Seq, TreeSize};
 
 use super::entries::{self, EntryWriter};
-use super::expiry::ExpiryTraces;
+use super::expired::ExpiryTraces;
 use super::files::LedgerFiles;
 use super::lengths::to_u64;
 use super::thinning::Thinner;
@@ -34,7 +34,7 @@ pub struct Ledger<D: Disk> {
     pub(super) import: Option<Import>,
 }
 
-/// The part of a snapshot or a backup that has been appended so far (`expiry_import.rs`).
+/// The part of a snapshot or a backup that has been appended so far (`expiry/import.rs`).
 pub(super) struct Import {
     /// The ledger's size before it.
     pub(super) from: u64,

@@ -33,10 +33,7 @@
 //! [`MarkerWriter::write`], erasures and expiries wait for the device.
 
 mod archive;
-mod archive_adoption;
-mod archive_mover;
-mod archive_reader;
-mod archive_rewriter;
+mod archived;
 mod checkpoint_index;
 mod checkpoints;
 mod compaction;
@@ -46,11 +43,8 @@ mod diagnose;
 mod dirty;
 mod entries;
 mod error;
+mod expired;
 mod expiry;
-mod expiry_import;
-mod expiry_release;
-mod expiry_repair;
-mod expiry_rewriter;
 mod files;
 mod format;
 pub(crate) mod framed;
@@ -80,18 +74,18 @@ mod value_reader;
 mod value_sweep;
 mod values;
 
+pub(crate) use self::archive::adoption::AdoptedFile;
+pub(crate) use self::archive::mover::Mover;
 #[doc(hidden)]
-pub use self::archive::index::reencode_archive_index;
-pub(crate) use self::archive_adoption::AdoptedFile;
-pub(crate) use self::archive_mover::Mover;
+pub use self::archived::index::reencode_archive_index;
 pub(crate) use self::checkpoint_index::RetainedCheckpoints;
 pub use self::checkpoint_index::{CheckpointIndex, CheckpointMeta};
 pub(crate) use self::compaction::PackCompactor;
 pub(crate) use self::compression::Compression;
 pub use self::entries::{ENTRIES_PER_FILE, ENTRY_BYTES_MAX};
 pub use self::error::{ArchiveError, StoreError};
-pub(crate) use self::expiry::{ExpiryTraces, PendingFile, has_expiries};
-pub use self::expiry_release::ExpiryProgress;
+pub(crate) use self::expired::{ExpiryTraces, PendingFile, has_expiries};
+pub use self::expiry::release::ExpiryProgress;
 pub(crate) use self::files::ERASED;
 pub use self::files::Layout;
 pub(crate) use self::format::make_compact_if_new;

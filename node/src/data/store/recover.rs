@@ -14,12 +14,12 @@ use candor_ledger::ids::Seq;
 use candor_ledger::tree::{Frontier, NodeHash, inclusion_path, leaf_hash, verify_inclusion};
 use parking_lot::{Mutex, RwLock};
 
-use super::archive::ArchiveTier;
+use super::archived::ArchiveTier;
 use super::checkpoints::Checkpoints;
 use super::compressed::CompressedFiles;
 use super::dirty::DirtyTracker;
 use super::entries::{EntryFiles, EntryWriter, OFFSET_BYTES};
-use super::expiry::Expiries;
+use super::expired::Expiries;
 use super::files::{LedgerFiles, PublishedTip};
 use super::format;
 use super::marker::{self, Slots};
@@ -218,7 +218,7 @@ fn open_files<D: Disk>(
 }
 
 /// Completes the replacement of an entry file by one with stubs, if the previous process died during
-/// it (`expiry_rewriter.rs`).
+/// it (`expiry/rewriter.rs`).
 fn finish_replacement<D: Disk>(
     files: &LedgerFiles<D>,
     marker: &mut Marker,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use candor_ledger::digest::sha3_256;
 use futures::StreamExt as _;
 
-use super::archive::DOWNLOADS_MAX;
+use super::archived::DOWNLOADS_MAX;
 use super::values::{ArchivedPack, ObjectId, Row, StoredValue};
 use super::{ArchiveError, LedgerReader, StoreError};
 use crate::env::Disk;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::super::archive::object;
 use super::super::lengths::{byte_len, to_u64, to_usize};
 use super::super::registry::is_unreadable;
 use super::super::{StoreError, names};
 use super::table::{Block, Table};
 use super::writer::CompressedWriter;
+use crate::data::store::archived::object;
 use crate::env::{Disk, DiskFile, OpenMode};
 
 type Entries = Arc<Vec<Vec<u8>>>;

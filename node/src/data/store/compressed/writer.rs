@@ -4,10 +4,10 @@ use std::io;
 
 use flate2::Compression;
 
-use super::super::archive::object;
 use super::super::lengths::{byte_len, to_u64};
 use super::super::names;
 use super::table::{Block, Table};
+use crate::data::store::archived::object;
 use crate::env::{Disk, DiskFile, OpenMode};
 
 /// The uncompressed size up to which a block is filled. Reading one entry decompresses this much.

@@ -12,11 +12,11 @@ use candor_ledger::expiry::Declared;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::RULES_V5;
 
-use super::expiry::{ExpiryTraces, Record};
-use super::expiry_release::StubSummary;
-use super::ledger::Import;
-use super::lengths::to_u64;
-use super::{Ledger, LedgerReader, StoreError};
+use super::release::StubSummary;
+use crate::data::store::expired::{ExpiryTraces, Record};
+use crate::data::store::ledger::Import;
+use crate::data::store::lengths::to_u64;
+use crate::data::store::{Ledger, LedgerReader, StoreError};
 use crate::env::Disk;
 
 /// The bytes of entries that are read at once.
@@ -140,7 +140,10 @@ impl<D: Disk> LedgerReader<D> {
         Ok(last.map_or(0, |(_, rules)| *rules))
     }
 
-    pub(super) async fn read_declared(&self, seq: Seq) -> Result<Declared, StoreError> {
+    pub(in crate::data::store) async fn read_declared(
+        &self,
+        seq: Seq,
+    ) -> Result<Declared, StoreError> {
         let declared = Declared::of(&self.read_record(seq).await?);
         let mut declared = declared.ok_or_else(|| invalid(seq, "it is not a declaration"))?;
         while let Some(list) = declared.next_list() {
@@ -156,7 +159,7 @@ impl<D: Disk> LedgerReader<D> {
     }
 
     /// Releases an expiry by stubs that this node did not make, if they give the declared digest.
-    pub(super) fn release_as_declared(
+    pub(in crate::data::store) fn release_as_declared(
         &self,
         removal: Seq,
         declared: &Declared,

@@ -17,10 +17,10 @@ use bytes::Bytes;
 use candor_ledger::expiry::Stub;
 use candor_ledger::ids::Seq;
 
-use super::archive::object;
-use super::expiry::PendingFile;
-use super::pause::yield_now;
-use super::{ArchiveError, Mover, StoreError, names};
+use crate::data::store::archived::object;
+use crate::data::store::expired::PendingFile;
+use crate::data::store::pause::yield_now;
+use crate::data::store::{ArchiveError, Mover, StoreError, names};
 use crate::env::Disk;
 
 /// An object without the lines of released expiries.

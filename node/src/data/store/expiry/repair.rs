@@ -7,12 +7,12 @@ use candor_ledger::expiry::{Stub, leaf_of};
 use candor_ledger::ids::Seq;
 use candor_ledger::tree::NodeHash;
 
-use super::entries::ENTRY_BYTES_MAX;
-use super::expiry::{StubSums, fit, stub_of};
-use super::files::LedgerFiles;
-use super::lengths::{byte_len, to_usize};
-use super::pause::yield_now;
-use super::{LedgerReader, StoreError};
+use crate::data::store::entries::ENTRY_BYTES_MAX;
+use crate::data::store::expired::{StubSums, fit, stub_of};
+use crate::data::store::files::LedgerFiles;
+use crate::data::store::lengths::{byte_len, to_usize};
+use crate::data::store::pause::yield_now;
+use crate::data::store::{LedgerReader, StoreError};
 use crate::env::Disk;
 
 /// The bytes of stubs that are read at once.
@@ -127,7 +127,7 @@ impl<D: Disk> LedgerReader<D> {
 impl<D: Disk> LedgerFiles<D> {
     /// Turns a peer's entries into what this node's file must have from entry `first` on, which is at
     /// `offset`. Returns `None` if only this node could supply a line, and its own is damaged.
-    pub(super) fn localize(
+    pub(in crate::data::store) fn localize(
         &self,
         first: u64,
         mut offset: u64,

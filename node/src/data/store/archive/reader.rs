@@ -8,11 +8,11 @@ use candor_ledger::digest::sha3_256;
 use candor_ledger::ids::{Seq, TreeSize};
 use parking_lot::Mutex;
 
-use super::archive::{ArchiveStatus, ArchivedOutput, DOWNLOADS_MAX, Remote, object};
-use super::files::LedgerFiles;
-use super::lengths::{byte_len, to_usize};
-use super::{ArchiveError, LedgerReader, Mover, StoreError, names};
 use crate::data::cache::Cache;
+use crate::data::store::archived::{ArchiveStatus, ArchivedOutput, DOWNLOADS_MAX, Remote, object};
+use crate::data::store::files::LedgerFiles;
+use crate::data::store::lengths::{byte_len, to_usize};
+use crate::data::store::{ArchiveError, LedgerReader, Mover, StoreError, names};
 use crate::env::{Disk, Objects};
 
 /// The number of blocks that one request fetches for a scan: 2 MiB of entries.
@@ -69,7 +69,7 @@ impl<D: Disk> LedgerReader<D> {
         // A listing fails if a file is archived meanwhile.
         let list = || self.files.disk.list(names::ENTRIES);
         let files = list().or_else(|_| list()).unwrap_or_default();
-        let tree = super::tree::files(self.size().0, self.files.tree.per_file());
+        let tree = crate::data::store::tree::files(self.size().0, self.files.tree.per_file());
         [
             files.iter().map(|file| file.len).sum(),
             tree.map(|file| file.bytes()).sum(),
@@ -142,7 +142,7 @@ impl<D: Disk> LedgerReader<D> {
 impl<D: Disk> LedgerFiles<D> {
     /// Reads archived entries of one block from memory: at least one, then as many as are below
     /// `until` and within `bytes_max`. The caller verifies them against the tree.
-    pub(super) fn archived_run(
+    pub(in crate::data::store) fn archived_run(
         &self,
         from: u64,
         until: u64,

@@ -9,10 +9,10 @@ use candor_ledger::digest::ChainHash;
 use candor_ledger::expiry::{ExpiredSet, Positions, hashes_of};
 use candor_ledger::ids::{Seq, TreeSize};
 
-use super::expiry::{Record, StubSums, stub_of};
-use super::files::LedgerFiles;
-use super::pause::yield_now;
-use super::{Ledger, LedgerReader, StoreError, marker};
+use crate::data::store::expired::{Record, StubSums, stub_of};
+use crate::data::store::files::LedgerFiles;
+use crate::data::store::pause::yield_now;
+use crate::data::store::{Ledger, LedgerReader, StoreError, marker};
 use crate::env::Disk;
 
 /// The bytes of entries that are read at once.
@@ -31,12 +31,12 @@ pub struct ExpiryProgress {
 
 /// What the stubs of one expiry amount to.
 #[derive(Default)]
-pub(super) struct StubSummary {
-    pub(super) sums: StubSums,
+pub(in crate::data::store) struct StubSummary {
+    pub(in crate::data::store) sums: StubSums,
     /// As in a declaration.
-    pub(super) digest: [u8; 32],
+    pub(in crate::data::store) digest: [u8; 32],
     /// The tenants that the stubs of erasures name.
-    pub(super) tenants: BTreeSet<String>,
+    pub(in crate::data::store) tenants: BTreeSet<String>,
 }
 
 impl<D: Disk> Ledger<D> {
@@ -57,7 +57,7 @@ impl<D: Disk> Ledger<D> {
 }
 
 impl<D: Disk> LedgerFiles<D> {
-    pub(super) fn expire(
+    pub(in crate::data::store) fn expire(
         &self,
         declaration: Seq,
         removal: Seq,
@@ -156,13 +156,16 @@ impl<D: Disk> LedgerReader<D> {
     }
 
     /// With either marker, a start must find the removal, and an auditor its checkpoint.
-    pub(super) fn is_in_both_markers(&self, removal: Seq) -> Result<bool, StoreError> {
+    pub(in crate::data::store) fn is_in_both_markers(
+        &self,
+        removal: Seq,
+    ) -> Result<bool, StoreError> {
         let _no_marker = self.files.repairing.lock();
         Ok(marker::sealed_in_both(&self.files.disk)?.covers(removal))
     }
 
     /// Reads the lines or stubs of an expiry, wherever they are.
-    pub(super) async fn summarize(
+    pub(in crate::data::store) async fn summarize(
         &self,
         declaration: Seq,
         positions: &Positions,
@@ -172,7 +175,7 @@ impl<D: Disk> LedgerReader<D> {
     }
 
     /// Like [`Self::summarize`]. `read` returns the first lines of a range, and at least one.
-    pub(super) async fn summarize_from<F>(
+    pub(in crate::data::store) async fn summarize_from<F>(
         &self,
         declaration: Seq,
         positions: &Positions,

@@ -18,13 +18,13 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{NodeHash, verify_consistency};
 
-use super::archive::index::IndexBuilder;
-use super::archive::{ArchiveTier, ArchivedFile, object, write_notice};
-use super::expiry::{StubSums, stub_of};
-use super::lengths::{byte_len, to_u64};
-use super::pause::yield_now;
-use super::tree::leaves_of;
-use super::{ArchiveError, ENTRY_BYTES_MAX, LedgerReader, StoreError, marker, names};
+use crate::data::store::archived::index::IndexBuilder;
+use crate::data::store::archived::{ArchiveTier, ArchivedFile, object, write_notice};
+use crate::data::store::expired::{StubSums, stub_of};
+use crate::data::store::lengths::{byte_len, to_u64};
+use crate::data::store::pause::yield_now;
+use crate::data::store::tree::leaves_of;
+use crate::data::store::{ArchiveError, ENTRY_BYTES_MAX, LedgerReader, StoreError, marker, names};
 use crate::env::{Disk, MODE_PUBLIC};
 
 /// A name that no object has, to test the access to an empty archive.
@@ -32,11 +32,11 @@ const PROBE: &str = "probe";
 
 /// Works on one ledger's objects, and blocks its thread. Only one may move files.
 pub(crate) struct Mover<D: Disk> {
-    pub(super) reader: LedgerReader<D>,
+    pub(in crate::data::store) reader: LedgerReader<D>,
 }
 
 /// An object that has the entries of its file.
-pub(super) struct CheckedObject {
+pub(in crate::data::store) struct CheckedObject {
     index: Vec<u8>,
     /// Whether it has lines of released expiries.
     has_lines: bool,
@@ -47,7 +47,7 @@ impl<D: Disk> Mover<D> {
         Self { reader }
     }
 
-    pub(super) fn archived(&self) -> &ArchiveTier {
+    pub(in crate::data::store) fn archived(&self) -> &ArchiveTier {
         &self.reader.files.archived
     }
 
@@ -176,7 +176,10 @@ impl<D: Disk> Mover<D> {
     }
 
     /// Does the work of [`Mover::verify`]. Returns the object, and whether it has released lines.
-    pub(super) async fn reindex(&self, first: u64) -> Result<(Bytes, bool), StoreError> {
+    pub(in crate::data::store) async fn reindex(
+        &self,
+        first: u64,
+    ) -> Result<(Bytes, bool), StoreError> {
         let archived = self.archived();
         let (leaves, _) = self.proved_leaves(first)?;
         let stem = archived.stem(first);
@@ -210,7 +213,7 @@ impl<D: Disk> Mover<D> {
 
     /// Returns the leaves of a complete file and the root at its end, after proving that they are
     /// part of the current tree.
-    pub(super) fn proved_leaves(
+    pub(in crate::data::store) fn proved_leaves(
         &self,
         first: u64,
     ) -> Result<(Vec<NodeHash>, NodeHash), StoreError> {
@@ -267,7 +270,7 @@ impl<D: Disk> Mover<D> {
     }
 
     /// Checks that an object holds exactly the entries with these leaves, or their released stubs.
-    pub(super) async fn check(
+    pub(in crate::data::store) async fn check(
         &self,
         stem: &str,
         first: u64,

@@ -24,14 +24,14 @@ use candor_ledger::expiry::hashes_of;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::tree::{Frontier, NodeHash};
 
-use super::archive::index::{self, IndexBuilder};
-use super::archive::{ArchivedFile, object, write_notice};
-use super::entries::EntryWriter;
-use super::expiry::ExpiryTraces;
-use super::framed::{self, FrameError};
-use super::lengths::{byte_len, to_u64, to_usize};
-use super::tree::leaves_of;
-use super::{
+use crate::data::store::archived::index::{self, IndexBuilder};
+use crate::data::store::archived::{ArchivedFile, object, write_notice};
+use crate::data::store::entries::EntryWriter;
+use crate::data::store::expired::ExpiryTraces;
+use crate::data::store::framed::{self, FrameError};
+use crate::data::store::lengths::{byte_len, to_u64, to_usize};
+use crate::data::store::tree::leaves_of;
+use crate::data::store::{
     ArchiveError, ENTRY_BYTES_MAX, InstallError, LedgerReader, OpenedLedger, StoreError, names,
 };
 use crate::env::{Disk, MODE_PUBLIC};

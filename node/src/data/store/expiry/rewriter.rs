@@ -16,12 +16,12 @@ use std::io;
 
 use candor_ledger::ids::TreeSize;
 
-use super::expiry::{PendingFile, fit};
-use super::files::LedgerFiles;
-use super::lengths::{byte_len, to_u64};
-use super::pause::yield_now;
-use super::tails::Tail;
-use super::{Compression, LedgerReader, Marker, StoreError, marker, names, truncate};
+use crate::data::store::expired::{PendingFile, fit};
+use crate::data::store::files::LedgerFiles;
+use crate::data::store::lengths::{byte_len, to_u64};
+use crate::data::store::pause::yield_now;
+use crate::data::store::tails::Tail;
+use crate::data::store::{Compression, LedgerReader, Marker, StoreError, marker, names, truncate};
 use crate::env::{Disk, DiskFile, OpenMode};
 
 /// The bytes of entries that one step reads.
@@ -117,7 +117,10 @@ impl<D: Disk> LedgerReader<D> {
 
 impl<D: Disk> LedgerFiles<D> {
     /// Notes that a file or object has no released lines, and deletes what repairs saved of it.
-    pub(super) fn finish_rewriting(&self, file: PendingFile) -> Result<(), StoreError> {
+    pub(in crate::data::store) fn finish_rewriting(
+        &self,
+        file: PendingFile,
+    ) -> Result<(), StoreError> {
         let start = names::quarantined(&names::lines(file.first));
         let saved = truncate::list(&self.disk, names::QUARANTINE)?;
         for entry in &saved {
