@@ -238,7 +238,7 @@ impl Company {
             engine: &self.engine,
             snapshot: &self.replica.snapshot().unwrap(),
             folder: self.ledger.folder(),
-            config: self.ledger.folder(),
+            config: &self.ledger.config(),
         };
         let report = Box::pin(args.report(&sources, None)).await.unwrap();
 

@@ -91,6 +91,10 @@ impl Ledger {
         self.directory.path()
     }
 
+    pub(crate) fn config(&self) -> PathBuf {
+        self.folder().join("client.toml")
+    }
+
     pub(crate) fn write(&self, name: &str, text: &str) -> PathBuf {
         let path = self.folder().join(name);
         std::fs::write(&path, text).unwrap();

@@ -290,7 +290,7 @@ fn a_period_has_its_cases_and_its_strays_from_every_segment() {
             engine: &Engine::new(crate::REPORT_LIMITS).unwrap(),
             snapshot: &snapshot,
             folder: ledger.folder(),
-            config: ledger.folder(),
+            config: &ledger.config(),
         };
         let mut filter = CaseFilter {
             since: Some("2025-05-15".to_owned()),

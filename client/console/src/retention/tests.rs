@@ -430,7 +430,7 @@ fn only_an_erasure_within_a_minimum_is_found_even_if_the_rule_was_gone_for_a_mom
             engine: &engine,
             snapshot: &snapshot,
             folder: ledger.folder(),
-            config: ledger.folder(),
+            config: &ledger.config(),
         };
         for (category, is_listed) in [("loan", true), ("card", false)] {
             let mut args = ReportArgs::default();

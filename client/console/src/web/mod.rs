@@ -18,79 +18,30 @@ use candor_storage::volume::VolumeMeter;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-mod administrator;
-mod alerts;
-mod analyses;
-mod attention;
-mod base_path;
-mod buckets;
-mod case;
-mod case_rows;
-mod case_usage;
+mod access;
 mod cases;
-mod chart;
-mod dashboards;
-mod drift;
-mod drill;
-mod entries;
-mod error;
-mod fairness;
-mod figures;
-mod filter;
-mod finding;
 mod findings;
-
-mod form;
-pub(crate) mod frame;
-mod governed;
-mod handover;
 mod health;
-mod internal;
-mod listing;
-mod membership;
 mod models;
-pub(crate) mod navigation;
-mod oidc;
-mod origin;
-mod overview;
-mod panels;
+mod monitoring;
+pub(crate) mod page;
 mod people;
-mod prepare;
-mod prices;
-mod queries;
-pub(crate) mod range;
-mod recent;
-mod refusal;
-mod report;
-mod report_job;
-mod retracted;
-mod return_to;
-mod search;
-mod session;
+mod reports;
 mod settings;
-mod status;
-mod storage;
-mod submission;
 mod tasks;
 #[cfg(test)]
 mod tests;
-mod time_zone;
-mod trace;
-pub(crate) mod unit;
-mod upload;
-mod verdicts;
-mod view;
 
+use self::access::session::{Sessions, User};
+use self::page::error::PageError;
 use crate::bucket::recent::Uploader;
 use crate::findings::Monitor;
 use crate::listener::Listener;
 use crate::replica::store::ReplicaMismatch;
 use crate::replica::{CheckResult, Rechecker, Replica};
 use crate::sql::{Engine, Limits};
-pub(crate) use base_path::BasePath;
-use error::PageError;
-pub(crate) use oidc::Provider;
-use session::{Sessions, User};
+pub(crate) use access::oidc::Provider;
+pub(crate) use page::base_path::BasePath;
 pub(crate) use tasks::OutsideArgs;
 
 /// Security headers for every response. Pages load nothing from other origins, and the only script
@@ -132,17 +83,17 @@ struct Console {
     /// The OIDC provider, if single sign-on is enabled.
     provider: Option<Provider>,
     health: Mutex<Health>,
-    analyses: fairness::AnalysisRuns,
+    analyses: monitoring::fairness::AnalysisRuns,
     /// Serializes changes of the saved analyses.
     analyses_file: tokio::sync::Mutex<()>,
-    searches: search::phrase::PhraseRuns,
-    reports: report_job::ReportJobs,
+    searches: cases::search::phrase::PhraseRuns,
+    reports: reports::report_job::ReportJobs,
     volume: VolumeMeter,
-    trails: case::Trails,
+    trails: cases::case::Trails,
     monitor: Arc<Monitor>,
-    retracted: retracted::RetractedCases,
-    scrapers: alerts::Scrapers,
-    submissions: submission::Submissions,
+    retracted: findings::retracted::RetractedCases,
+    scrapers: findings::alerts::Scrapers,
+    submissions: access::submission::Submissions,
     base_path: BasePath,
     tasks: tasks::Tasks,
 }
@@ -196,10 +147,10 @@ pub(crate) async fn serve(
 
     console.monitor.start(&console.replica)?;
     if let Some(path) = &link_token_file {
-        session::adopt_link_token(&console, path).await?;
+        access::session::adopt_link_token(&console, path).await?;
         let named = console.folder.join(people::NAMED_TOKEN);
         if named.exists() {
-            session::adopt_link_token(&console, &named).await?;
+            access::session::adopt_link_token(&console, &named).await?;
         }
     }
 
@@ -237,7 +188,7 @@ fn start_background(console: &Arc<Console>, bucket: Option<Uploader>) -> JoinSet
     let preparing = Arc::clone(console);
     background.spawn(async move { preparing.prepare().await });
     background.spawn(Arc::clone(console).recheck_forever());
-    alerts::start(console, &mut background);
+    findings::alerts::start(console, &mut background);
     background
 }
 
@@ -245,72 +196,35 @@ fn app(console: &Arc<Console>) -> Router {
     let base_path = console.base_path.clone();
     Router::new()
         .fallback_service(pages(console))
-        .layer(from_fn(refusal::show_on_page))
-        .layer(from_fn_with_state(base_path, base_path::apply))
+        .layer(from_fn(page::refusal::show_on_page))
+        .layer(from_fn_with_state(base_path, page::base_path::apply))
 }
 
 fn pages(console: &Arc<Console>) -> Router {
     Router::new()
-        .route("/", get(overview::overview))
-        .route(
-            "/sign-in",
-            get(session::sign_in_page).post(session::sign_in),
-        )
-        .route("/sign-in/provider", get(oidc::start))
-        .route("/sign-in/back", get(oidc::callback))
-        .route("/sign-out", post(session::sign_out))
-        .route("/cases", get(cases::page).post(queries::submit))
-        .route("/case", get(case::timeline).post(case::review::record))
-        .route("/case/evidence", get(case::evidence))
-        .route("/case/raw", get(case::conversation::raw))
-        .route("/case/page", get(case::download_page))
-        .route("/findings", get(findings::page).post(finding::change))
-        .route("/finding", get(finding::page))
-        .route("/fairness/saved", post(analyses::change))
-        .route("/fairness", get(fairness::page).post(fairness::start))
-        .route("/drift", get(drift::page))
-        .route("/search", get(search::help).post(search::search))
-        .route(
-            "/search/contents",
-            get(search::phrase::page).post(search::phrase::start),
-        )
-        .route("/search/stop", post(search::phrase::stop))
-        .route("/search/api-key", get(search::ids::api_key_page))
-        .route("/time-zone", get(time_zone::page).post(time_zone::choose))
+        .route("/fairness/saved", post(settings::analyses::change))
         .route("/settings", get(settings::page))
         .route("/settings/{part}", post(settings::forms::change))
-        .route("/trace", get(trace::page))
-        .route("/entries", get(entries::list))
-        .route("/entry", get(entries::entry))
-        .route("/queries", get(queries::list))
-        .route(
-            "/queries/{name}",
-            get(queries::run_saved).post(queries::submit),
-        )
-        .route("/dashboards/{name}", get(dashboards::page))
-        .route("/sql", get(queries::sql))
-        .route("/reports", get(report::form_page))
-        .route("/report", get(report::report).post(report::report))
-        .route("/reports/large", get(report_job::page))
-        .route("/reports/large/cases", get(report_job::case_file))
-        .route("/reports/policy", get(handover::policy))
-        .route("/reports/verifier", get(handover::verifier))
+        .merge(access::routes())
+        .merge(cases::routes())
+        .merge(findings::routes())
+        .merge(monitoring::routes())
+        .merge(reports::routes())
         .merge(models::routes())
         .merge(people::routes())
         .merge(tasks::routes())
-        .merge(navigation::redirects())
+        .merge(page::navigation::redirects())
         .route("/style.css", get(style))
-        // The former paths of three routes, kept for existing links and scripts.
-        .route("/questions", get(queries::list))
-        .route("/questions/{name}", get(queries::run_saved))
-        .route("/sheets/{name}", get(dashboards::page))
         .fallback(not_found)
-        .layer(from_fn(origin::refuse_foreign))
-        .layer(from_fn(return_to::remember))
-        .layer(from_fn_with_state(Arc::clone(console), frame::provide))
+        .layer(from_fn(page::origin::refuse_foreign))
+        .layer(from_fn(page::return_to::remember))
+        .layer(from_fn_with_state(
+            Arc::clone(console),
+            page::frame::provide,
+        ))
         // Probes use any host name, and have no session.
         .merge(health::routes())
-        .route("/metrics", get(alerts::metrics))
+        .route("/metrics", get(findings::alerts::metrics))
         .layer(map_response(add_security_headers))
         .with_state(Arc::clone(console))
 }
@@ -345,7 +259,7 @@ impl Console {
         Ok(Self {
             tasks: tasks::Tasks::new(options.outside, &options.config)?,
             monitor: Arc::new(monitor),
-            retracted: retracted::RetractedCases::default(),
+            retracted: findings::retracted::RetractedCases::default(),
             replica: options.replica,
             engine: Engine::new(LIMITS)?,
             volume: VolumeMeter::new(options.folder.clone()),
@@ -355,13 +269,13 @@ impl Console {
             link_client: Mutex::default(),
             provider: options.provider,
             health: Mutex::default(),
-            analyses: fairness::AnalysisRuns::default(),
+            analyses: monitoring::fairness::AnalysisRuns::default(),
             analyses_file: tokio::sync::Mutex::default(),
-            searches: search::phrase::PhraseRuns::default(),
-            reports: report_job::ReportJobs::default(),
-            trails: case::Trails::default(),
-            scrapers: alerts::Scrapers::default(),
-            submissions: submission::Submissions::default(),
+            searches: cases::search::phrase::PhraseRuns::default(),
+            reports: reports::report_job::ReportJobs::default(),
+            trails: cases::case::Trails::default(),
+            scrapers: findings::alerts::Scrapers::default(),
+            submissions: access::submission::Submissions::default(),
             base_path: options.base_path,
         })
     }

@@ -14,7 +14,7 @@ use candor_runtime::now;
 use super::escape_text;
 use super::terms::Proposal;
 use crate::governance::Judge;
-use crate::web::unit::format_time;
+use crate::web::page::unit::format_time;
 
 pub(super) struct Approval {
     pub(super) seq: Seq,

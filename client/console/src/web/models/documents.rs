@@ -13,14 +13,14 @@ use serde::Deserialize;
 
 use super::{escape_text, version_in_form};
 use crate::web::Shared;
-use crate::web::error::PageError;
-use crate::web::form::{Fields, invalid};
-use crate::web::queries::file;
-use crate::web::session::User;
-use crate::web::status::Status;
-use crate::web::submission::{Outcome, Submission};
-use crate::web::unit::format_time;
-use crate::web::upload::{FIELD, FILE_MIB_MAX, Upload};
+use crate::web::access::session::User;
+use crate::web::access::submission::{Outcome, Submission};
+use crate::web::monitoring::queries::file;
+use crate::web::page::error::PageError;
+use crate::web::page::form::{Fields, invalid};
+use crate::web::page::status::Status;
+use crate::web::page::unit::format_time;
+use crate::web::page::upload::{FIELD, FILE_MIB_MAX, Upload};
 
 const UNKNOWN_TYPE: &str = "application/octet-stream";
 

@@ -24,12 +24,12 @@ use super::approvals::Approval;
 use super::terms::Proposal;
 use super::{recent, version_in_form};
 use crate::governance::Judge;
-use crate::web::error::PageError;
-use crate::web::form::{Fields, InField as _, invalid};
-use crate::web::status::Status;
-use crate::web::submission::{Outcome, Submission};
+use crate::web::access::submission::{Outcome, Submission};
+use crate::web::page::error::PageError;
+use crate::web::page::form::{Fields, InField as _, invalid};
+use crate::web::page::status::Status;
+use crate::web::page::unit::format_time;
 use crate::web::tasks::record_task;
-use crate::web::unit::format_time;
 use crate::web::{Console, Shared};
 
 const DIRECTORY: &str = "drafts";

@@ -24,15 +24,15 @@ mod uses;
 mod version;
 mod withdrawal;
 
-use super::chart::Chart;
-use super::error::{PageResult, render};
-use super::figures::Figures;
-use super::filter::{Choices, PageFilter};
-use super::form::{Fields, InField as _};
-use super::frame::{Frame, url};
-use super::listing::{Listing, ROWS_FULL_PAGE};
-use super::session::User;
-use super::view::View;
+use super::access::session::User;
+use super::monitoring::figures::Figures;
+use super::page::chart::Chart;
+use super::page::error::{PageResult, render};
+use super::page::filter::{Choices, PageFilter};
+use super::page::form::{Fields, InField as _};
+use super::page::frame::{Frame, url};
+use super::page::listing::{Listing, ROWS_FULL_PAGE};
+use super::page::view::View;
 use super::{Console, Shared};
 use crate::governance::Judge;
 use crate::reports::table::Table;
@@ -77,7 +77,7 @@ async fn list(State(console): Shared, _: User) -> PageResult {
         .await?;
     let judge = Judge::load(&view.snapshot, &console.folder)?;
     let unapproved = async {
-        if super::recent::start(&view.snapshot).is_some() {
+        if super::page::recent::start(&view.snapshot).is_some() {
             return Ok(None);
         }
         view.table("without-approval").await.map(Some)

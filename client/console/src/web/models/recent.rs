@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::task::block_in_place;
 
 use crate::sql::Tables;
-use crate::web::recent::Recent;
+use crate::web::page::recent::Recent;
 
 /// The newest uses that a reference is derived from.
 const USES_MAX: usize = 5_000;

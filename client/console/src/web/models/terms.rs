@@ -10,7 +10,7 @@ use candor_records::mandate::{DOCUMENT_KINDS, Mandate};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::web::form::{Fields, InField as _, invalid};
+use crate::web::page::form::{Fields, InField as _, invalid};
 
 type Object = Map<String, Value>;
 

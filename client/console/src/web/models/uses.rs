@@ -6,8 +6,8 @@ use tokio::task::{block_in_place, consume_budget};
 
 use crate::replica::outline::Span;
 use crate::totals::{self, Total};
-use crate::web::filter::PageFilter;
-use crate::web::view::View;
+use crate::web::page::filter::PageFilter;
+use crate::web::page::view::View;
 
 #[derive(Default)]
 pub(super) struct UseCounts {

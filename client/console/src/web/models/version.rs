@@ -23,17 +23,17 @@ use crate::reports::table::Table;
 use crate::sql::Tables;
 use crate::sql::window::Source;
 use crate::web::Shared;
-use crate::web::error::{PageError, PageResult, render};
-use crate::web::form::Fields;
-use crate::web::frame::{Frame, url};
-use crate::web::listing::{Listing, ROWS_COMPACT, badge};
+use crate::web::access::session::User;
+use crate::web::access::submission::{HiddenFields, Outcome, OutcomeParams};
+use crate::web::page::error::{PageError, PageResult, render};
+use crate::web::page::form::Fields;
+use crate::web::page::frame::{Frame, url};
+use crate::web::page::listing::{Listing, ROWS_COMPACT, badge};
+use crate::web::page::recent::{Recent, newest_of_each_model};
+use crate::web::page::unit::display_name;
+use crate::web::page::upload::FILE_MIB_MAX;
+use crate::web::page::view::View;
 use crate::web::people::{Member, members};
-use crate::web::recent::{Recent, newest_of_each_model};
-use crate::web::session::User;
-use crate::web::submission::{HiddenFields, Outcome, OutcomeParams};
-use crate::web::unit::display_name;
-use crate::web::upload::FILE_MIB_MAX;
-use crate::web::view::View;
 
 const VERSIONS_SQL: &str = "SELECT model_version, MAX(seq) FROM entries
     WHERE WITHIN AND model IN ($name, as_stored($name)) AND model_version IS NOT NULL AND kind IN ('decision', 'inference', 'model')

@@ -10,10 +10,10 @@ use candor_records::schema::{ModelEvent, RecordFields, RecordKind, field};
 use super::draft::require_approver;
 use super::version_in_form;
 use crate::web::Shared;
-use crate::web::error::PageError;
-use crate::web::form::invalid;
-use crate::web::status::Status;
-use crate::web::submission::{Outcome, Submission};
+use crate::web::access::submission::{Outcome, Submission};
+use crate::web::page::error::PageError;
+use crate::web::page::form::invalid;
+use crate::web::page::status::Status;
 
 /// Records a `rollback`, after which the version can be approved again.
 pub(super) async fn record(

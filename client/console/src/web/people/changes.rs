@@ -14,14 +14,15 @@ use candor_storage::file::AtomicWrite;
 
 use super::invitation::{self, Invitation};
 use super::members::{Member, members};
-use crate::web::error::PageError;
-use crate::web::form::{Fields, invalid};
-use crate::web::frame::Frame;
-use crate::web::membership::right_for;
-use crate::web::origin::secure_attribute;
-use crate::web::status::Status;
-use crate::web::submission::{Outcome, Submission};
-use crate::web::{Console, Shared, session};
+use crate::web::access::membership::right_for;
+use crate::web::access::session;
+use crate::web::access::submission::{Outcome, Submission};
+use crate::web::page::error::PageError;
+use crate::web::page::form::{Fields, invalid};
+use crate::web::page::frame::Frame;
+use crate::web::page::origin::secure_attribute;
+use crate::web::page::status::Status;
+use crate::web::{Console, Shared};
 
 const PAGE: &str = "/people";
 

@@ -21,10 +21,10 @@ use candor_storage::file::{self, AtomicWrite};
 use serde::{Deserialize, Serialize};
 
 use crate::retention::DAY_MICROS;
-use crate::web::error::{PageError, render};
+use crate::web::access::session::{self, new_secret};
 use crate::web::health::is_token_refused;
-use crate::web::origin::secure_attribute;
-use crate::web::session::{self, new_secret};
+use crate::web::page::error::{PageError, render};
+use crate::web::page::origin::secure_attribute;
 use crate::web::{Console, Shared};
 
 pub(super) const PATH: &str = "/invitation";

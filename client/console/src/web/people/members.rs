@@ -9,9 +9,9 @@ use candor_ledger::time::Micros;
 
 use super::invitation::Invitation;
 use crate::web::Console;
-use crate::web::membership::right_for;
+use crate::web::access::membership::right_for;
+use crate::web::page::unit::format_time;
 use crate::web::settings::describe_role;
-use crate::web::unit::format_time;
 
 #[derive(Default)]
 pub(in crate::web) struct Member {

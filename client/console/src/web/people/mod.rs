@@ -12,11 +12,11 @@ mod changes;
 pub(super) mod invitation;
 mod members;
 
-use super::error::{PageResult, render};
-use super::frame::Frame;
-use super::session::User;
+use super::access::session::User;
+use super::access::submission::{HiddenFields, Outcome, OutcomeParams};
+use super::page::error::{PageResult, render};
+use super::page::frame::Frame;
 use super::settings::describe_role;
-use super::submission::{HiddenFields, Outcome, OutcomeParams};
 use super::{Console, Shared};
 pub(super) use changes::NAMED_TOKEN;
 pub(super) use members::{Member, members};

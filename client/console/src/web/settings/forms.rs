@@ -12,10 +12,10 @@ use candor_records::settings::{
 };
 
 use crate::settings::{Change, from_files};
-use crate::web::administrator::save;
-use crate::web::error::PageError;
-use crate::web::form::Fields;
-use crate::web::submission::{Outcome, Submission};
+use crate::web::access::administrator::save;
+use crate::web::access::submission::{Outcome, Submission};
+use crate::web::page::error::PageError;
+use crate::web::page::form::Fields;
 use crate::web::{Console, Shared};
 
 /// A posted form, with the settings that it applies to.

@@ -10,14 +10,15 @@ use candor_records::settings::{
 };
 use candor_records::zone::Zone;
 
+pub(super) mod analyses;
 pub(super) mod forms;
 
-use super::attention::escape_text;
-use super::error::{PageResult, render};
-use super::frame::Frame;
-use super::session::User;
-use super::submission::{HiddenFields, Outcome, OutcomeParams};
-use super::unit::{format_time, pluralize};
+use super::access::session::User;
+use super::access::submission::{HiddenFields, Outcome, OutcomeParams};
+use super::findings::attention::escape_text;
+use super::page::error::{PageResult, render};
+use super::page::frame::Frame;
+use super::page::unit::{format_time, pluralize};
 use super::{Console, Shared};
 use crate::settings::from_files;
 use crate::settings::laws::{self, LawOutline};

@@ -24,13 +24,13 @@ use crate::replica::expired_cases::ExpiredCases;
 use crate::sql::Tables;
 use crate::sql::persons::pseudonyms;
 use crate::web::Shared;
-use crate::web::error::{PageError, PageResult, render};
-use crate::web::form::invalid;
-use crate::web::frame::Frame;
-use crate::web::session::User;
-use crate::web::status::Status;
-use crate::web::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
-use crate::web::unit::{display_name, format_time};
+use crate::web::access::session::User;
+use crate::web::access::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
+use crate::web::page::error::{PageError, PageResult, render};
+use crate::web::page::form::invalid;
+use crate::web::page::frame::Frame;
+use crate::web::page::status::Status;
+use crate::web::page::unit::{display_name, format_time};
 
 /// The reason code of a record of kind `access` that answers a request.
 const REASON: &str = "access-request";

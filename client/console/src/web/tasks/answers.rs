@@ -23,13 +23,13 @@ use super::{count, escape_text, format_thousands, time};
 use crate::reports::table::{Cell, DISPLAYED_MAX, Table};
 use crate::sql::Tables;
 use crate::web::Shared;
-use crate::web::error::{PageError, describe_error, render};
-use crate::web::form::invalid;
-use crate::web::queries::file;
-use crate::web::session::User;
-use crate::web::status::Status;
-use crate::web::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
-use crate::web::unit::{display_name, format_time};
+use crate::web::access::session::User;
+use crate::web::access::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
+use crate::web::monitoring::queries::file;
+use crate::web::page::error::{PageError, describe_error, render};
+use crate::web::page::form::invalid;
+use crate::web::page::status::Status;
+use crate::web::page::unit::{display_name, format_time};
 
 /// What the attempts of one lookup have in common: the caller and the request ID.
 const LOOKUP: &str = r#"concat(actor, substr(line, strpos(line, '"request_id":'), 50))"#;

@@ -10,15 +10,15 @@ use super::answers::{AnswerParams, CachedAnswers};
 use super::savings::Savings;
 use crate::reports::table::Table;
 use crate::web::Shared;
-use crate::web::chart::Chart;
-use crate::web::error::{PageResult, render};
-use crate::web::figures::Figures;
-use crate::web::filter::{Choices, PageFilter};
-use crate::web::frame::Frame;
-use crate::web::panels::Tile;
-use crate::web::session::User;
-use crate::web::submission::{Outcome, OutcomeParams};
-use crate::web::view::View;
+use crate::web::access::session::User;
+use crate::web::access::submission::{Outcome, OutcomeParams};
+use crate::web::monitoring::figures::Figures;
+use crate::web::monitoring::panels::Tile;
+use crate::web::page::chart::Chart;
+use crate::web::page::error::{PageResult, render};
+use crate::web::page::filter::{Choices, PageFilter};
+use crate::web::page::frame::Frame;
+use crate::web::page::view::View;
 
 const SEMANTIC_QUERIES: [&str; 3] = ["semantic-savings", "semantic-checks", "semantic-blocks"];
 

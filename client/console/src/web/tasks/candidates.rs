@@ -9,8 +9,8 @@ use super::{format_thousands, pluralize};
 use crate::reports::candidates::CandidateReader;
 use crate::retention::DAY_MICROS;
 use crate::sql::{Tables, number};
-use crate::web::frame::{Frame, url};
-use crate::web::recent::Recent;
+use crate::web::page::frame::{Frame, url};
+use crate::web::page::recent::Recent;
 
 /// The number of candidates in one form.
 const LISTED_MAX: usize = 200;

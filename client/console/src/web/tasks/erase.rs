@@ -18,13 +18,13 @@ use super::access::PersonForm;
 use super::candidates::{self, CandidateRow};
 use crate::retention::Rules;
 use crate::web::Shared;
-use crate::web::error::{PageError, PageResult, describe_cause, render};
-use crate::web::form::{Fields, InField as _};
-use crate::web::session::User;
-use crate::web::status::Status;
-use crate::web::submission::{
+use crate::web::access::session::User;
+use crate::web::access::submission::{
     HiddenFields, Outcome, OutcomeParams, Submission, require_erase_right,
 };
+use crate::web::page::error::{PageError, PageResult, describe_cause, render};
+use crate::web::page::form::{Fields, InField as _};
+use crate::web::page::status::Status;
 
 /// The number of rows or lines in one list.
 const LISTED_MAX: usize = 200;

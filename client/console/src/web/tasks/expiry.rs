@@ -19,12 +19,12 @@ use crate::retention::expiry::pending::{self, Pending};
 use crate::retention::expiry::preview::{Preview, describe_cause};
 use crate::retention::expiry::{self, result};
 use crate::settings::confirm_retention;
-use crate::web::error::PageError;
-use crate::web::form::invalid;
-use crate::web::session::User;
-use crate::web::status::Status;
-use crate::web::submission::{HiddenFields, Outcome, Submission};
-use crate::web::unit::format_time;
+use crate::web::access::session::User;
+use crate::web::access::submission::{HiddenFields, Outcome, Submission};
+use crate::web::page::error::PageError;
+use crate::web::page::form::invalid;
+use crate::web::page::status::Status;
+use crate::web::page::unit::format_time;
 use crate::web::{Console, Shared};
 
 /// The number of cases, pending expiries and counts that the page lists.

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use askama::Template;
 use axum::extract::State;
 
+use super::drill::Drill;
 use super::readiness::replica_item;
+use super::storage::Storage;
 use super::witnesses::{self, OutsideEvidence};
 use crate::replica::Snapshot;
 use crate::web::Shared;
-use crate::web::drill::Drill;
-use crate::web::error::{PageResult, describe_error, render};
-use crate::web::session::User;
-use crate::web::status::ChecklistItem;
-use crate::web::storage::Storage;
-use crate::web::unit::{format_thousands, format_time};
+use crate::web::access::session::User;
+use crate::web::page::error::{PageResult, describe_error, render};
+use crate::web::page::status::ChecklistItem;
+use crate::web::page::unit::{format_thousands, format_time};
 
 #[derive(Template)]
 #[template(path = "tasks/integrity.html")]

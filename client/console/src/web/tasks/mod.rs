@@ -17,6 +17,7 @@ mod answers;
 mod cache;
 mod cached;
 mod candidates;
+pub(super) mod drill;
 mod erase;
 mod expiry;
 mod integrity;
@@ -26,11 +27,12 @@ mod retract;
 mod rules;
 mod runs;
 mod savings;
+pub(super) mod storage;
 mod witnesses;
 
 use super::Console;
-use super::status::ChecklistItem;
-use super::unit::{format_time, pluralize};
+use super::page::status::ChecklistItem;
+use super::page::unit::{format_time, pluralize};
 pub(super) use crate::task_log::record_task;
 use cached::Cached;
 
@@ -138,7 +140,7 @@ fn time(text: Option<&str>) -> anyhow::Result<Micros> {
 
 /// Formats a number with separators, such as `7,214`.
 fn format_thousands(number: impl Borrow<u64>) -> String {
-    super::unit::format_thousands(&number.borrow().to_string())
+    super::page::unit::format_thousands(&number.borrow().to_string())
 }
 
 /// Formats a past time with its age.

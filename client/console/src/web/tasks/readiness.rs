@@ -23,12 +23,13 @@ use crate::reports::verdict::Verdict;
 use crate::retention::minimums::Minimums;
 use crate::retention::{DAY_MICROS, Rules, schedule};
 use crate::sql::{Tables, number};
-use crate::web::error::{PageResult, render};
-use crate::web::recent::newest_of_each_model;
-use crate::web::session::User;
-use crate::web::status::{Check, ChecklistItem, Status};
-use crate::web::unit::format_time;
-use crate::web::{Console, Shared, overview};
+use crate::web::access::session::User;
+use crate::web::monitoring::overview;
+use crate::web::page::error::{PageResult, render};
+use crate::web::page::recent::newest_of_each_model;
+use crate::web::page::status::{Check, ChecklistItem, Status};
+use crate::web::page::unit::format_time;
+use crate::web::{Console, Shared};
 
 /// The days after which a review is overdue, if no mandate sets a deadline.
 const REVIEW_DAYS_MAX: u64 = 30;

@@ -13,12 +13,12 @@ use serde::Deserialize;
 
 use super::escape_text;
 use crate::web::Shared;
-use crate::web::error::{PageError, PageResult, render};
-use crate::web::frame::url;
-use crate::web::session::User;
-use crate::web::status::Status;
-use crate::web::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
-use crate::web::unit::{format_time, pluralize};
+use crate::web::access::session::User;
+use crate::web::access::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
+use crate::web::page::error::{PageError, PageResult, render};
+use crate::web::page::frame::url;
+use crate::web::page::status::Status;
+use crate::web::page::unit::{format_time, pluralize};
 
 const LISTED_MAX: usize = 50;
 

@@ -21,13 +21,14 @@ use super::retention::Plan;
 use crate::retention::minimums::Minimums;
 use crate::retention::{FILE, PRESETS, Rule, Rules, schedule};
 use crate::settings::Change;
-use crate::web::error::{PageError, PageResult, render};
-use crate::web::form::{Fields, InField as _, InvalidInput};
-use crate::web::frame::Frame;
-use crate::web::session::User;
-use crate::web::status::Status;
-use crate::web::submission::{HiddenFields, Outcome, Submission, require_erase_right};
-use crate::web::{Console, Shared, administrator};
+use crate::web::access::administrator;
+use crate::web::access::session::User;
+use crate::web::access::submission::{HiddenFields, Outcome, Submission, require_erase_right};
+use crate::web::page::error::{PageError, PageResult, render};
+use crate::web::page::form::{Fields, InField as _, InvalidInput};
+use crate::web::page::frame::Frame;
+use crate::web::page::status::Status;
+use crate::web::{Console, Shared};
 
 const RULES_MAX: usize = 50;
 

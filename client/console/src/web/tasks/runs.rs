@@ -24,12 +24,12 @@ use crate::retention::schedule::{self, Run, Schedule, follows_another_run, next_
 use crate::retention::{DAY_MICROS, Rules};
 use crate::settings::Change;
 use crate::sql::{Engine, Limits};
-use crate::web::administrator::save;
-use crate::web::error::{PageError, describe_error};
-use crate::web::form::Fields;
-use crate::web::status::Status;
-use crate::web::submission::{Outcome, Submission, require_erase_right, wait_for_replica};
-use crate::web::unit::format_time;
+use crate::web::access::administrator::save;
+use crate::web::access::submission::{Outcome, Submission, require_erase_right, wait_for_replica};
+use crate::web::page::error::{PageError, describe_error};
+use crate::web::page::form::Fields;
+use crate::web::page::status::Status;
+use crate::web::page::unit::format_time;
 use crate::web::{Console, Shared};
 
 /// The interval at which the schedule is compared with the clock.
@@ -585,7 +585,9 @@ impl RunRow {
         let needed = match run.needed {
             0 => String::new(),
             count => {
-                format!(" Partly kept {count} until the later turns that repeat them are due.")
+                format!(
+                    " Partly kept {count} until the later turns that repeat them, or their chat, are due."
+                )
             }
         };
         let mut counts = format!(
@@ -598,6 +600,12 @@ impl RunRow {
         }
 
         let (status, state, result) = match (&run.error, progress) {
+            // A run is recorded under its actor before it erases anything.
+            (Some(error), _) if run.actor.is_empty() => (
+                Status::Failed,
+                "Failed",
+                format!("Nothing was erased. Error: {error}."),
+            ),
             (Some(error), _) => (
                 Status::Failed,
                 "Failed",

@@ -10,16 +10,16 @@ use axum::extract::State;
 use axum::response::Redirect;
 
 use super::{count, format_thousands, pluralize, record_task};
-use crate::web::error::PageError;
-use crate::web::frame::Frame;
-use crate::web::panels::{Tile, change};
-use crate::web::prices::{Price, Prices};
-use crate::web::range::Range;
-use crate::web::session::User;
-use crate::web::status::Status;
-use crate::web::submission::{HiddenFields, Outcome, Submission};
-use crate::web::unit::{Unit, display_name, money};
-use crate::web::view::View;
+use crate::web::access::session::User;
+use crate::web::access::submission::{HiddenFields, Outcome, Submission};
+use crate::web::monitoring::panels::{Tile, change};
+use crate::web::page::error::PageError;
+use crate::web::page::frame::Frame;
+use crate::web::page::prices::{Price, Prices};
+use crate::web::page::range::Range;
+use crate::web::page::status::Status;
+use crate::web::page::unit::{Unit, display_name, money};
+use crate::web::page::view::View;
 use crate::web::{Console, Shared};
 
 /// The number of models that have a row. The totals cover all.

@@ -21,8 +21,8 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use super::cached::Dated;
 use super::{escape_text, format_thousands, pluralize, time, with_age};
 use crate::web::Console;
-use crate::web::status::{Check, ChecklistItem, Status};
-use crate::web::unit::format_time;
+use crate::web::page::status::{Check, ChecklistItem, Status};
+use crate::web::page::unit::format_time;
 
 /// Twice the default interval of heads on an idle ledger, and of time stamps.
 const AGE_MAX_MILLIS: u64 = 2 * 3_600_000;

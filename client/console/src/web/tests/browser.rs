@@ -32,7 +32,7 @@ impl Browser {
         let options = ServerOptions {
             replica: ledger.replica().await,
             folder: ledger.folder().to_owned(),
-            config: ledger.folder().join("client.toml"),
+            config: ledger.config(),
             secrets: ledger.folder().join("secrets"),
             bucket: None,
             provider: None,

@@ -11,7 +11,7 @@ use crate::governance::Judge;
 use crate::replica::Snapshot;
 use crate::testing::{Ledger, with_ledger};
 use crate::web::Console;
-use crate::web::case_rows::CaseRows;
+use crate::web::cases::case_rows::CaseRows;
 
 const IDS: &str = "again bare call early good retracted stated unsure";
 

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::browser::{Browser, Page};
 use crate::testing::with_ledger;
-use crate::web::frame::url;
+use crate::web::page::frame::url;
 
 #[test]
 fn an_invalid_form_or_address_is_refused_with_its_reason() {
@@ -130,7 +130,7 @@ fn a_refusal_is_described_without_the_node_and_the_error_code() {
     };
     let error = anyhow::Error::from(refusal).context("cannot erase");
     assert_eq!(
-        crate::web::error::describe_error(&error),
+        crate::web::page::error::describe_error(&error),
         "cannot erase: the ledger refused the request: the token lacks the right `write`"
     );
 }

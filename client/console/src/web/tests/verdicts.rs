@@ -145,7 +145,7 @@ fn a_check_of_no_entries_is_not_a_yes() {
             crate::replica::CheckResult::Valid(String::new()),
         );
         browser.console.health.lock().checked = Some(checked);
-        let passed = || crate::web::overview::unaltered(&browser.console).passed;
+        let passed = || crate::web::monitoring::overview::unaltered(&browser.console).passed;
         assert_eq!(passed(), None);
         ledger.add(json!({"id": "a"}));
         ledger.seal();

@@ -1,0 +1,147 @@
+//! A case's records, with what only a program needs folded away.
+
+use askama::Template;
+use candor_client::{Chapter, Story};
+use candor_ledger::escape::escaped;
+use candor_ledger::ids::Seq;
+use candor_records::timeline;
+
+use super::trails::omitted_reads;
+use crate::web::page::internal::is_internal;
+use crate::web::page::unit::with_plain_times;
+
+/// The chapters that are about something else than the case.
+const BACKGROUND: [&str; 2] = ["Model lifecycle", "Cached model responses"];
+
+const STEPS: &str = "Processing steps";
+
+/// Words in the labels of technical details.
+const TECHNICAL: [&str; 6] = [
+    "captured",
+    "digest",
+    "fingerprint",
+    "latency",
+    "pseudonym",
+    "tokens",
+];
+
+/// A run of this many hex digits is a hash.
+const HASH_DIGITS_MIN: usize = 32;
+
+/// Deeper steps are not indented further.
+const DEPTH_MAX: usize = 5;
+
+#[derive(Template)]
+#[template(path = "timeline.html")]
+pub(super) struct Timeline {
+    sections: Vec<TimelineSection>,
+    /// What the proofs of the entries show, and what they do not.
+    verification: String,
+}
+
+struct TimelineSection {
+    heading: &'static str,
+    is_folded: bool,
+    steps: Vec<Step>,
+}
+
+struct Step {
+    headline: String,
+    time: String,
+    seq: Seq,
+    depth: usize,
+    facts: Vec<(String, String)>,
+    technical: Vec<(String, String)>,
+}
+
+impl Timeline {
+    /// The page may also show the processing steps as a tree, and as a conversation.
+    pub(super) fn from_story(story: &Story, has_tree: bool, has_conversation: bool) -> Self {
+        let mut timeline = timeline::Timeline::default();
+        let entries = story.trail.entries.iter().map(|event| &event.entry);
+        timeline.entries = entries.filter(|entry| !is_internal(entry)).collect();
+        timeline.models = story.models.iter().map(|event| &event.entry).collect();
+        timeline.results = story.results.iter().map(|event| &event.entry).collect();
+        for ((seq, role), content) in &story.contents {
+            let typed_bytes = (content.media_type.as_str(), &*content.value);
+            timeline.contents.insert((*seq, role.as_str()), typed_bytes);
+        }
+
+        let chapters = timeline.chapters_with_provenance();
+        // The steps are all that some cases have.
+        let starts_with_steps = chapters.first().is_some_and(|first| first.heading == STEPS);
+        let shows_steps =
+            !has_conversation && ((starts_with_steps && !has_tree) || !story.contents.is_empty());
+
+        let section = |Chapter { heading, steps }| TimelineSection {
+            heading,
+            is_folded: BACKGROUND.contains(&heading) || (heading == STEPS && !shows_steps),
+            steps: steps.iter().map(Step::new).collect(),
+        };
+
+        let mut verification = vec![story.verdict().trim().to_owned()];
+        let omitted = omitted_reads(&story.trail);
+        if omitted > 0 {
+            verification.push(format!(
+                "  The withheld events are {omitted} reads of contents, which an earlier view verified."
+            ));
+        }
+        Self {
+            sections: chapters.into_iter().map(section).collect(),
+            verification: verification.join("\n"),
+        }
+    }
+
+    /// Leaves out the steps of the entries that fail a test.
+    pub(super) fn retain(&mut self, is_shown: impl Fn(Seq) -> bool) {
+        for section in &mut self.sections {
+            section.steps.retain(|step| is_shown(step.seq));
+        }
+    }
+
+    /// Returns the entry, the headline and the time of each step of a chapter.
+    pub(super) fn headlines(&self, heading: &str) -> Vec<(Seq, &str, &str)> {
+        self.sections
+            .iter()
+            .filter(|section| section.heading == heading)
+            .flat_map(|section| &section.steps)
+            .map(|step| (step.seq, &*step.headline, &*step.time))
+            .collect()
+    }
+}
+
+impl Step {
+    fn new(step: &candor_client::Step) -> Self {
+        let escape_detail = |(label, value): &(String, String)| {
+            let lines: Vec<_> = value
+                .lines()
+                .map(|line| escaped(line).to_string())
+                .collect();
+            let value = match label.as_str() {
+                "recorded" | "recorded late" => with_plain_times(&lines.join("\n")),
+                _ => lines.join("\n"),
+            };
+            (escaped(label).to_string(), value)
+        };
+        let details = step.details.iter().map(escape_detail);
+        let (technical, facts) = details.partition(|(label, value)| is_technical(label, value));
+
+        Self {
+            headline: escaped(&step.headline).to_string(),
+            time: with_plain_times(&step.time),
+            seq: step.seq,
+            depth: step.depth.min(DEPTH_MAX),
+            facts,
+            technical,
+        }
+    }
+}
+
+fn is_technical(label: &str, value: &str) -> bool {
+    let mut runs = value.split(|char: char| !char.is_ascii_hexdigit());
+    let is_hash = !value.contains(' ') && runs.any(|run| run.len() >= HASH_DIGITS_MIN);
+    is_hash
+        || value.starts_with(['{', '['])
+        || value.ends_with("stored encrypted outside the ledger")
+        || TECHNICAL.iter().any(|word| label.contains(word))
+}

@@ -1,0 +1,258 @@
+//! Findings as the pages show them: in lists, on their case, and at the top of the overview.
+
+use askama::Template;
+use candor_ledger::escape::escaped;
+use candor_ledger::time::Micros;
+use candor_records::findings::Kind;
+use candor_records::names;
+
+use crate::findings::{Disposition, Facts, FindingStatus, FindingStore};
+use crate::monitoring::saved::SavedAnalysis;
+use crate::web::Console;
+use crate::web::page::frame::url;
+use crate::web::page::unit::{format_thousands, format_time, with_plain_times};
+
+/// The number of findings that the overview lists.
+const OVERVIEW_MAX: usize = 5;
+
+/// One finding. All its texts are safe to display.
+pub(in crate::web) struct FindingItem {
+    pub(in crate::web) id: String,
+    pub(in crate::web) url: String,
+    pub(in crate::web) kind: Kind,
+    pub(in crate::web) state: Disposition,
+    /// The class of its badge.
+    pub(in crate::web) class: &'static str,
+    pub(in crate::web) summary: String,
+    pub(in crate::web) details: Vec<String>,
+    /// The name of its case, and the URL.
+    pub(in crate::web) case: Option<(String, String)>,
+    pub(in crate::web) model: Option<String>,
+    pub(in crate::web) owner: Option<String>,
+    pub(in crate::web) found: String,
+    /// How it was closed.
+    pub(in crate::web) closing: Option<String>,
+    pub(in crate::web) basis: String,
+}
+
+/// The findings on one case.
+#[derive(Default, Template)]
+#[template(path = "findings/case.html")]
+pub(in crate::web) struct CaseFindings {
+    items: Vec<FindingItem>,
+}
+
+/// What keeps findings from being raised or delivered.
+#[derive(Default, Template)]
+#[template(path = "findings/problems.html")]
+pub(in crate::web) struct Problems {
+    texts: Vec<String>,
+}
+
+/// Asks a tenant that has approved no model to write its first approval.
+#[derive(Template)]
+#[template(path = "findings/invitation.html")]
+pub(in crate::web) struct Invitation {
+    /// The most used model version, and the URL of its page.
+    model: String,
+    url: String,
+}
+
+/// The top of the overview.
+#[derive(Default, Template)]
+#[template(path = "findings/attention.html")]
+pub(in crate::web) struct Attention {
+    invitation: Option<Invitation>,
+    open: usize,
+    /// Each kind with open findings, their number, the class of its badge, and its URL.
+    kinds: Vec<(Kind, String, &'static str, String)>,
+    items: Vec<FindingItem>,
+    problems: Problems,
+    has_webhook: bool,
+    has_analysis: bool,
+}
+
+pub(in crate::web) fn escape_text(text: &str) -> String {
+    escaped(text).to_string()
+}
+
+/// Returns the class of the badge of an open finding.
+pub(in crate::web) fn badge_class(kind: Kind) -> &'static str {
+    match kind {
+        Kind::ReviewDue | Kind::Drift => "warn",
+        _ => "bad",
+    }
+}
+
+/// Sorts the most urgent kinds first, and the newest first within each.
+pub(in crate::web) fn sort(findings: &mut [FindingStatus<'_>]) {
+    findings.sort_by_key(|status| {
+        let facts = &status.finding.facts;
+        let age = (
+            facts.month.as_deref(),
+            facts.entry.as_ref().map(|(seq, _)| *seq),
+        );
+        (
+            !status.is_open(),
+            facts.kind,
+            std::cmp::Reverse((age, status.finding.announced())),
+        )
+    });
+}
+
+impl Invitation {
+    pub(in crate::web) fn new(store: &FindingStore) -> Option<Self> {
+        let waiting = store.all().filter(|status| status.awaits_first_approval);
+        let facts = waiting
+            .filter(|status| status.finding.cleared.is_none())
+            .map(|status| &status.finding.facts)
+            .max_by_key(|facts| facts.shared.as_ref().map(|cases| cases.count))?;
+        Some(Self {
+            model: escape_text(&facts.model_version()?),
+            url: model_url(facts),
+        })
+    }
+}
+
+/// Returns the URL of a finding's model version, or of all models if it names no version.
+pub(in crate::web) fn model_url(facts: &Facts) -> String {
+    match (&facts.model, &facts.version) {
+        (Some(name), Some(version)) => {
+            let name = names::display(name);
+            let version = names::display(version);
+            url("/model", &[("name", &name), ("version", &version)])
+        }
+        _ => "/models".to_owned(),
+    }
+}
+
+impl FindingItem {
+    pub(in crate::web) fn from_status(status: FindingStatus<'_>) -> Self {
+        let facts = &status.finding.facts;
+        let state = status.state();
+        let closing = status
+            .lifecycle
+            .closed_by
+            .map(|step| format!("{step}, at {}.", format_time(step.time)));
+
+        Self {
+            id: facts.id.clone(),
+            url: url("/finding", &[("id", &facts.id)]),
+            kind: facts.kind,
+            state,
+            class: match state {
+                Disposition::Open if status.awaits_first_approval => "warn",
+                Disposition::Open => badge_class(facts.kind),
+                _ => "neutral",
+            },
+            // Messages keep the wording that receivers know.
+            summary: escape_text(&with_plain_times(&facts.summary))
+                .replace("an actor without", "somebody without")
+                .replace('`', ""),
+            details: facts
+                .details
+                .iter()
+                .map(|text| escape_text(&with_plain_times(text)).replace('`', "\""))
+                .collect(),
+            case: facts
+                .case
+                .as_ref()
+                .map(|id| (escape_text(id), url("/case", &[("id", id)]))),
+            model: facts.model_version().as_deref().map(escape_text),
+            owner: status.lifecycle.owner.map(escape_text),
+            found: format_time(Micros(status.finding.found)),
+            closing,
+            basis: facts.basis.clone(),
+        }
+    }
+}
+
+impl Console {
+    pub(in crate::web) async fn case_findings(&self, case: &str) -> CaseFindings {
+        self.update_findings_briefly().await;
+        let store = self.monitor.store();
+        let findings =
+            [Kind::Violation, Kind::ReviewDue].map(|kind| store.find_by_case(kind, case));
+        CaseFindings {
+            items: [store.find_shared(case)]
+                .into_iter()
+                .chain(findings)
+                .flatten()
+                .map(FindingItem::from_status)
+                .collect(),
+        }
+    }
+
+    pub(in crate::web) fn problems(&self) -> Problems {
+        let tasks =
+            self.monitor.problems().into_iter().map(|(task, error)| {
+                format!("Findings or alerts may be missing ({task}): {error}.")
+            });
+        let webhooks = self
+            .monitor
+            .webhooks()
+            .into_iter()
+            .filter_map(|(name, progress)| {
+                let error = progress.error?;
+                let pending = progress.pending;
+                Some(format!(
+                    "The webhook {name} is failing: {error}. Findings that wait for it: {pending}."
+                ))
+            });
+
+        Problems {
+            texts: tasks
+                .chain(webhooks)
+                .map(|text| escape_text(&text))
+                .collect(),
+        }
+    }
+
+    pub(in crate::web) async fn attention(&self) -> Attention {
+        self.update_findings().await;
+        let problems = self.problems();
+        let has_webhook =
+            !self.monitor.webhooks().is_empty() || !self.monitor.unusable_webhooks().is_empty();
+        let settings = self.replica.settings().unwrap_or_default();
+        let has_analysis = SavedAnalysis::in_force(&settings, &self.folder)
+            .is_ok_and(|analyses| !analyses.is_empty());
+
+        let store = self.monitor.store();
+        let mut open: Vec<_> = store.all().filter(FindingStatus::is_open).collect();
+        open.retain(|status| !status.awaits_first_approval);
+        sort(&mut open);
+        let by_kind =
+            || open.chunk_by(|left, right| left.finding.facts.kind == right.finding.facts.kind);
+        let kinds = by_kind().filter_map(|findings| {
+            let kind = findings.first()?.finding.facts.kind;
+            let count = format_thousands(&findings.len().to_string());
+            Some((
+                kind,
+                count,
+                badge_class(kind),
+                url("/findings", &[("kind", kind.name())]),
+            ))
+        });
+
+        // The newest of each kind come first, so that violations do not crowd out drift.
+        let mut ranked: Vec<_> = by_kind()
+            .flat_map(|findings| findings.iter().enumerate().take(OVERVIEW_MAX))
+            .collect();
+        ranked.sort_by_key(|(rank, _)| *rank);
+        ranked.truncate(OVERVIEW_MAX.max(by_kind().count()));
+        ranked.sort_by_key(|(_, status)| status.finding.facts.kind);
+
+        Attention {
+            invitation: Invitation::new(&store),
+            open: open.len(),
+            kinds: kinds.collect(),
+            items: ranked
+                .into_iter()
+                .map(|(_, status)| FindingItem::from_status(*status))
+                .collect(),
+            problems,
+            has_webhook,
+            has_analysis,
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! The records that Candor keeps about its own work. They are in the ledger, but they are no cases.
+
+use candor_ledger::entry::{Entry, tenant};
+use candor_ledger::expiry;
+use candor_ledger::issued;
+use candor_ledger::rules::{roles, settings};
+use candor_records::view::Record;
+
+const KINDS: [&str; 18] = [
+    expiry::CONFIRMATION_KIND,
+    expiry::DECLARATION_KIND,
+    expiry::LIST_KIND,
+    expiry::REMOVAL_KIND,
+    issued::KIND,
+    roles::KIND,
+    settings::KIND,
+    tenant::KIND,
+    "candor.cache_link",
+    "candor.run",
+    "console_task",
+    "content_search",
+    "erasure",
+    "finding_step",
+    "removal",
+    "semantic_block",
+    "semantic_check",
+    "semantic_prompt",
+];
+
+pub(in crate::web) fn is_internal(entry: &Entry) -> bool {
+    Record::of(entry).is_some_and(|record| KINDS.iter().any(|kind| record.is(kind)))
+}
+
+pub(in crate::web) fn is_internal_kind(kind: &str) -> bool {
+    KINDS.contains(&kind)
+}
+
+/// Returns an SQL condition that holds for all other entries.
+pub(in crate::web) fn exclusion_sql() -> String {
+    format!("(kind IS NULL OR kind NOT IN ('{}'))", KINDS.join("', '"))
+}

@@ -1,0 +1,117 @@
+//! The side navigation, the tabs of its items, and the former addresses of pages.
+
+use axum::Router;
+use axum::extract::RawQuery;
+use axum::response::Redirect;
+use axum::routing::get;
+
+/// A link in the navigation.
+pub(crate) struct NavigationItem {
+    pub(crate) path: &'static str,
+    pub(crate) name: &'static str,
+    /// An SVG path on a grid of 24 by 24.
+    pub(crate) icon: &'static str,
+}
+
+const fn item(path: &'static str, name: &'static str, icon: &'static str) -> NavigationItem {
+    NavigationItem { path, name, icon }
+}
+
+/// The groups of pages, each with its heading.
+#[rustfmt::skip]
+pub(crate) const GROUPS: [(&str, &[NavigationItem]); 4] = [
+    ("", &[
+        item("/", "Overview", "M4 4h7v9H4zM15 4h5v5h-5zM15 13h5v7h-5zM4 17h7v3H4z"),
+        item("/findings", "Findings", "M5 21V4h14l-3 4.5l3 4.5H5"),
+    ]),
+    ("Activity", &[
+        item("/cases", "Cases", "M3 5h6l2 3h10v11H3z"),
+        item("/models", "Models", "M12 3l8 4.5v9L12 21l-8-4.5v-9zM4 7.5l8 4.5l8-4.5M12 12v9"),
+        item("/fairness", "Fairness and drift", "M12 4v16M8 20h8M5 7h14M5 7l-3 8h6zM19 7l-3 8h6z"),
+        item("/dashboards/calls", "Calls", "M3 12h4l3-8l4 16l3-8h4"),
+        item("/cache", "Cache", "M13 3L5 14h6l-1 7l9-11h-6z"),
+    ]),
+    ("Compliance", &[
+        item("/readiness", "Readiness", "M3 7l2 2l4-4M3 17l2 2l4-4M13 7h8M13 17h8"),
+        item("/reports", "Reports", "M6 3h8l5 5v13H6zM10 13h5M10 17h5"),
+        item("/access-request", "Privacy", "M5 11h14v10H5zM8 11V7a4 4 0 0 1 8 0v4"),
+    ]),
+    ("Ledger", &[
+        item("/integrity", "Integrity", "M12 3l8 3v6q0 6-8 9q-8-3-8-9V6zM9 12l2 2l4-4"),
+        item("/queries", "Explore", "M4 6l6 6l-6 6M13 18h7"),
+        item("/people", "People", "M9 4a4 4 0 1 0 0 8a4 4 0 0 0 0-8M2 21q0-6 7-6t7 6M17 5q4 3 0 6M19 15q3 2 3 6"),
+        item("/settings", "Settings", "M4 7h9M17 7h3M4 17h3M11 17h9M13 4h4v6h-4zM7 14h4v6H7z"),
+    ]),
+];
+
+/// The path and the name of a page that shares an item with others.
+pub(crate) type Tab = (&'static str, &'static str);
+
+/// The pages of each such item. The item leads to the first.
+#[rustfmt::skip]
+const TABS: [&[Tab]; 4] = [
+    &[("/cases", "Cases"), ("/dashboards/reviews", "Reviews"), ("/search", "Search")],
+    &[("/fairness", "Fairness"), ("/drift", "Drift")],
+    &[("/access-request", "Access request"), ("/erase", "Erase a person"), ("/retention", "Retention")],
+    &[("/queries", "Saved queries"), ("/sql", "SQL"), ("/entries", "Ledger entries")],
+];
+
+/// The pages that became part of another: the former path, the current one, and the section.
+const MERGED: [(&str, &str, &str); 12] = [
+    ("/cached-answers", "/cache", "#answers"),
+    ("/checks", "/integrity", ""),
+    ("/dashboards/cache", "/cache", ""),
+    ("/dashboards/models", "/models", ""),
+    ("/dashboards/semantic", "/cache", "#semantic"),
+    ("/drill", "/integrity", "#drill"),
+    ("/savings", "/cache", "#savings"),
+    ("/sheets/cache", "/cache", ""),
+    ("/sheets/models", "/models", ""),
+    ("/sheets/semantic", "/cache", "#semantic"),
+    ("/storage", "/integrity", "#storage"),
+    ("/witnesses", "/integrity", "#witnesses"),
+];
+
+/// Returns the routes that lead from a former page to its successor, with the same parameters.
+pub(in crate::web) fn redirects<S: Clone + Send + Sync + 'static>() -> Router<S> {
+    let add = |router: Router<S>, (former, path, section): (&str, &'static str, &'static str)| {
+        let redirect = move |RawQuery(query): RawQuery| async move {
+            let query = query.map(|query| format!("?{query}")).unwrap_or_default();
+            Redirect::permanent(&format!("{path}{query}{section}"))
+        };
+        router.route(former, get(redirect))
+    };
+    MERGED.into_iter().fold(Router::new(), add)
+}
+
+/// Replaces the former name of a route.
+pub(in crate::web) fn current_path(path: &str) -> String {
+    let renamed = [("/sheets", "/dashboards"), ("/questions", "/queries")];
+    let rename =
+        |(former, current): (&str, &str)| Some(current.to_owned() + path.strip_prefix(former)?);
+    renamed
+        .into_iter()
+        .find_map(rename)
+        .unwrap_or_else(|| path.to_owned())
+}
+
+/// Returns the tabs among which a page is.
+pub(in crate::web) fn tabs_for(path: &str) -> &'static [Tab] {
+    let has_page = |tabs: &&[Tab]| tabs.iter().any(|(tab_path, _)| *tab_path == path);
+    TABS.into_iter().find(has_page).unwrap_or_default()
+}
+
+/// Returns the path of the navigation item that a page belongs to.
+pub(in crate::web) fn item_path(path: &str) -> String {
+    let page = match path.split('/').nth(1).unwrap_or_default() {
+        "dashboards" => path.to_owned(),
+        "cached-answers" => "/cache".to_owned(),
+        "case" | "trace" => "/cases".to_owned(),
+        "entry" => "/entries".to_owned(),
+        "finding" => "/findings".to_owned(),
+        "model" => "/models".to_owned(),
+        first => format!("/{first}"),
+    };
+    let first = tabs_for(&page).first();
+    first.map_or(page, |(first, _)| (*first).to_owned())
+}

@@ -1,0 +1,110 @@
+//! The form that saves an analysis of fairness, or removes one.
+
+use std::sync::Arc;
+
+use anyhow::{Context as _, ensure};
+use axum::extract::State;
+use axum::response::Redirect;
+use candor_records::settings::Section;
+use serde_json::json;
+
+use crate::findings::record_failed_tests;
+use crate::monitoring::saved::{FILE, SavedAnalyses, SavedAnalysis};
+use crate::settings::Change;
+use crate::web::Shared;
+use crate::web::access::submission::{Outcome, Submission, require_erase_right};
+use crate::web::page::error::PageError;
+use crate::web::page::form::{Fields, InField as _};
+use crate::web::page::frame::url;
+use crate::web::page::status::Status;
+use crate::web::tasks::record_task;
+
+/// Saves or removes an analysis. It needs the right `write`, because a saved analysis reads
+/// contents with the console's token, and removing one ends its alerts.
+pub(in crate::web) async fn change(
+    State(console): Shared,
+    submission: Submission,
+) -> Result<Redirect, PageError> {
+    let form = submission.fields.clone();
+    let client = submission.user.client.clone();
+    let saved = parse_definition(&form)?;
+    let page = url("/fairness", &[("saved", &saved.name)]);
+
+    let has_file = console.folder.join(FILE).exists();
+    let is_in_ledger = console.is_recorded(Section::Fairness)?
+        || (!has_file && console.has_administrator().await?);
+    if is_in_ledger {
+        console.require_administrator().await?;
+    }
+
+    let shared = Arc::clone(&console);
+    let change = async move {
+        require_erase_right(&client).await?;
+        let _changing = shared.analyses_file.lock().await;
+        let settings = Box::pin(client.settings()).await?;
+        let mut analysis = SavedAnalysis::in_force(&settings, &shared.folder)?;
+
+        let (task, fields, text) = if let Some(name) = form.optional("remove") {
+            let position = analysis.iter().position(|other| other.name == name);
+            let removed = analysis.remove(position.context("There is no such analysis.")?);
+            record_failed_tests(&client, &shared.replica.snapshot()?, &removed).await?;
+            (
+                "fairness_analysis_removed",
+                json!({ "analysis": name }),
+                "Removed. Its findings stay, also in reports.",
+            )
+        } else {
+            check_new(&saved, &analysis).in_field("name")?;
+            let fields = json!({ "analysis": saved.name, "grouped_by": saved.attribute });
+            analysis.push(saved);
+            (
+                "fairness_analysis_saved",
+                fields,
+                "Saved. The analysis now runs by itself.",
+            )
+        };
+
+        let changed = SavedAnalyses { analysis };
+        if is_in_ledger {
+            Change::of(settings.revision(Section::Fairness), &changed)?
+                .save(&client)
+                .await?;
+        } else {
+            record_task(&client, task, fields).await?;
+            changed.write_file(&shared.folder)?;
+        }
+        Ok(Outcome::new(Status::Ok, text.to_owned()))
+    };
+    submission.once(&console, &page, change).await
+}
+
+fn parse_definition(form: &Fields) -> anyhow::Result<SavedAnalysis> {
+    let list = |name| {
+        form.get(name)
+            .split(',')
+            .map(str::trim)
+            .filter(|value| !value.is_empty())
+            .map(str::to_owned)
+            .collect::<Vec<_>>()
+    };
+
+    Ok(SavedAnalysis {
+        name: form.get("name").to_owned(),
+        positive: list("positive"),
+        positive_truth: Some(list("positive_truth")).filter(|values| !values.is_empty()),
+        attribute: form.get("attribute").to_owned(),
+        groups: form.optional("groups"),
+        id_column: form.optional("id_column"),
+        model: form.optional("model"),
+        days: form.optional("days").map(|days| days.parse()).transpose()?,
+        every: None,
+    })
+}
+
+fn check_new(saved: &SavedAnalysis, others: &[SavedAnalysis]) -> anyhow::Result<()> {
+    ensure!(
+        others.iter().all(|other| other.name != saved.name),
+        "An analysis has this name already."
+    );
+    saved.check()
+}
