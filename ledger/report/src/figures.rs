@@ -50,6 +50,9 @@ pub struct Figures {
     /// From layout 5 on, the legal holds that were lifted, by who did it.
     #[serde(default, skip_serializing_if = "Ranking::is_empty")]
     pub(crate) lifted_holds: Ranking,
+    /// The same, by their case.
+    #[serde(default, skip_serializing_if = "Ranking::is_empty")]
+    pub(crate) released_cases: Ranking,
     /// Every spelling of a model, also in retracted cases.
     pub(crate) models: BTreeSet<ModelKey>,
     /// The cases by the name that the page shows, in its order.
@@ -134,9 +137,12 @@ pub(crate) struct Trials {
 pub(crate) struct Outcomes {
     /// The outcomes' actions, by the result that stands. Further results share the name "".
     pub(crate) by_result: BTreeMap<String, Ranking>,
+    /// The first action in each case whose result a reviewer set aside.
+    pub(crate) set_aside: Ranking,
     /// The cases whose result a reviewer replaced, and which no outcome carried out.
     pub(crate) unconfirmed_overrides: usize,
     pub(crate) harms: Ranking,
+    pub(crate) harmed_cases: Ranking,
 }
 
 /// The cases under one approval.
@@ -156,7 +162,10 @@ impl Trials {
 
 impl Outcomes {
     fn is_empty(&self) -> bool {
-        self.by_result.is_empty() && self.unconfirmed_overrides == 0 && self.harms.total == 0
+        self.by_result.is_empty()
+            && self.set_aside.is_empty()
+            && self.unconfirmed_overrides == 0
+            && self.harms.total == 0
     }
 }
 

@@ -50,17 +50,17 @@ const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("records/src/case.rs", "8ac90ac598a3"),
     ("records/src/lifecycle.rs", "d1e1ead39ce9"),
     ("records/src/mandate", "f946e4187689"),
-    ("records/src/retraction.rs", "0f0222037ba3"),
+    ("records/src/retraction.rs", "c7f04f7810ba"),
     ("records/src/review.rs", "7a35e34199f8"),
     ("records/src/schema/types.rs", "4fd523833fab"),
-    ("records/src/timeline", "a6fa2537f2dc"),
-    ("records/src/transcript", "cc1f7ca92c62"),
+    ("records/src/timeline", "28522f80144a"),
+    ("records/src/transcript", "f0b74e8bf1e2"),
     ("records/src/view.rs", "514b7508461e"),
     ("records/src/wire", "d136b10087b5"),
     ("report/src/cases.rs", "845dd45d447a"),
     ("report/src/contents/case.rs", "810987aeb0b7"),
     ("report/src/judge.rs", "559279a17065"),
-    ("report/src/page", "4003a6376e94"),
+    ("report/src/page", "e2ba15d73dd8"),
 ];
 
 fn path(relative: &str) -> PathBuf {

@@ -658,6 +658,10 @@ impl RecordEntry<'_> {
             return false;
         }
 
+        if self.revision >= Revision::V5 && field == field::MODEL_CHECKSUM.name() {
+            return true;
+        }
+
         let is_internal = [tenant::KEY_FIELD, tenant::PERSONS_FIELD].contains(&field);
         !HIDDEN_FIELDS.contains(&field) && (self.revision == Revision::V1 || !is_internal)
     }

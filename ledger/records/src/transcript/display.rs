@@ -25,6 +25,19 @@ pub struct Caption {
     pub cut_by: Option<String>,
 }
 
+impl Caption {
+    /// Returns its warnings in a sentence, such as that the answer lacks its end.
+    pub fn note(&self) -> Option<String> {
+        match (&self.cut_by, self.warnings.as_slice()) {
+            (Some(cause), _) => Some(format!(
+                "This call did not finish ({cause}), so any answer may be cut off."
+            )),
+            (None, []) => None,
+            (None, warnings) => Some(format!("This record is marked: {}.", warnings.join("; "))),
+        }
+    }
+}
+
 /// The captions of a case's records.
 #[derive(Clone, Debug)]
 pub struct Captions(BTreeMap<u64, Caption>);
@@ -147,6 +160,37 @@ fn is_length_limit(finish_reason: &str) -> bool {
 }
 
 impl Block {
+    /// Takes the block apart, so that a tool's result does not pass for the words of its caller.
+    pub fn labelled_parts(&self) -> Vec<(String, Part)> {
+        let speaker = self.heading();
+        let tool = match &self.part {
+            Part::Tool(tool) => tool,
+            Part::Reasoning(_) => {
+                return vec![(format!("{speaker}, reasoning"), self.part.clone())];
+            }
+            part => return vec![(speaker, part.clone())],
+        };
+
+        let name = tool.label();
+        let mut parts = Vec::new();
+        if let Some(arguments) = &tool.arguments {
+            parts.push((
+                format!("{speaker}, call of the tool {name}"),
+                Part::Text(arguments.clone()),
+            ));
+        }
+        for result in &tool.results {
+            let label = format!("{} of the tool {name}", result.label(0));
+            parts.extend(
+                result
+                    .parts
+                    .iter()
+                    .map(|part| (label.clone(), part.clone())),
+            );
+        }
+        parts
+    }
+
     /// Returns the heading of the message that starts with this block.
     pub fn heading(&self) -> String {
         let speaker = match &self.speaker {

@@ -5,7 +5,7 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::evidence::Evidence;
 use candor_ledger::text::base64;
 use candor_records::timeline::describe_content;
-use candor_records::transcript::{Block, Caption, Captions, Part, visible};
+use candor_records::transcript::{Caption, Captions, Part, visible};
 use serde::Serialize;
 
 use super::case::CaseContents;
@@ -91,7 +91,7 @@ impl ShownContents {
             .flat_map(|transcript| &transcript.turns)
         {
             for block in &turn.blocks {
-                for (label, part) in labelled_parts(block) {
+                for (label, part) in block.labelled_parts() {
                     let text = part.to_text();
                     let base64 = match part {
                         Part::File { base64, .. } => Some(base64),
@@ -112,7 +112,7 @@ impl ShownContents {
             let caption = captions
                 .as_ref()
                 .and_then(|captions| captions.get(turn.entry));
-            if let Some(text) = caption.and_then(describe_warnings) {
+            if let Some(text) = caption.and_then(Caption::note) {
                 self.texts.push(ShownText {
                     subject: subject.to_string(),
                     entry: turn.entry,
@@ -154,44 +154,4 @@ impl ShownContents {
             });
         }
     }
-}
-
-/// Returns the warnings of a turn's caption, such as that its answer lacks its end.
-fn describe_warnings(caption: &Caption) -> Option<String> {
-    match (&caption.cut_by, caption.warnings.as_slice()) {
-        (Some(cause), _) => Some(format!(
-            "This call did not finish ({cause}), so any answer may be cut off."
-        )),
-        (None, []) => None,
-        (None, warnings) => Some(format!("This record is marked: {}.", warnings.join("; "))),
-    }
-}
-
-/// Takes a block apart, so that a tool's result does not pass for the words of its caller.
-fn labelled_parts(block: &Block) -> Vec<(String, Part)> {
-    let speaker = block.heading();
-    let tool = match &block.part {
-        Part::Tool(tool) => tool,
-        Part::Reasoning(_) => return vec![(format!("{speaker}, reasoning"), block.part.clone())],
-        part => return vec![(speaker, part.clone())],
-    };
-
-    let name = tool.label();
-    let mut parts = Vec::new();
-    if let Some(arguments) = &tool.arguments {
-        parts.push((
-            format!("{speaker}, call of the tool {name}"),
-            Part::Text(arguments.clone()),
-        ));
-    }
-    for result in &tool.results {
-        let label = format!("{} of the tool {name}", result.label(0));
-        parts.extend(
-            result
-                .parts
-                .iter()
-                .map(|part| (label.clone(), part.clone())),
-        );
-    }
-    parts
 }

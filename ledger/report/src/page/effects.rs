@@ -80,7 +80,9 @@ impl Outcomes {
     pub(super) fn add(&mut self, selection: &Selection<'_>, approvals: &Approvals) {
         let short = |label: &Label<'_>| truncate(label.as_str(), NAME_CHARS_MAX);
         let mut actions = BTreeMap::<String, Vec<String>>::new();
+        let mut after_stops = Vec::new();
         let mut harms = Vec::new();
+        let mut harmed_cases = Vec::new();
         for case in selection.unretracted_cases() {
             let folded = &case.folded;
             let harm = folded
@@ -88,7 +90,17 @@ impl Outcomes {
                 .filter(|record| record.is_a(RecordKind::Outcome))
                 .filter_map(|outcome| outcome.get(field::HARM))
                 .rfind(|harm| *harm != Label::new("false"));
-            harms.extend(harm.as_ref().map(short));
+            if let Some(harm) = harm {
+                harms.push(short(&harm));
+                harmed_cases.push(truncate(case.id, NAME_CHARS_MAX));
+            }
+
+            if folded.result().is_none() && folded.prediction().is_some() {
+                let outcomes = folded.effective_records();
+                let mut outcomes = outcomes.filter(|record| record.is_a(RecordKind::Outcome));
+                let action = outcomes.find_map(|outcome| outcome.get(field::OUTCOME_ACTION));
+                after_stops.extend(action.map(|action| truncate(action, NAME_CHARS_MAX)));
+            }
 
             let Some((result, execution)) = folded.result().zip(folded.execution(approvals)) else {
                 continue;
@@ -103,7 +115,9 @@ impl Outcomes {
             }
         }
 
+        self.set_aside.extend_texts(after_stops.into_iter());
         self.harms.extend_texts(harms.into_iter());
+        self.harmed_cases.extend_texts(harmed_cases.into_iter());
         for (mut result, actions) in actions {
             if self.by_result.len() >= RESULTS_MAX && !self.by_result.contains_key(&result) {
                 result.clear();
@@ -122,6 +136,10 @@ impl Outcomes {
                 result => result,
             };
             sentences.push(format!("After {result}: {}.", most_frequent(actions)));
+        }
+        if self.set_aside.total > 0 {
+            let actions = most_frequent(&self.set_aside);
+            sentences.push(format!("Where a reviewer set the result aside: {actions}."));
         }
         sentences.join(" ")
     }

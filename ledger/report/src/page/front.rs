@@ -126,9 +126,15 @@ pub(super) fn write_models(page: &mut Html, selection: &Selection<'_>) {
             cell(&describe_documents(selection, &events)),
         ]
     });
+    // From layout 5 on, the first page lists each approval with its own cases.
+    let approved = if selection.bundle.revision() >= Revision::V5 {
+        "Last approved"
+    } else {
+        "Approved"
+    };
     page.table(
         "Models",
-        &["Model", "Cases", "Approved", "Documents on record"],
+        &["Model", "Cases", approved, "Documents on record"],
         rows,
     );
     if let Some(more @ 1..) = models.len().checked_sub(ITEMS_MAX) {
@@ -334,6 +340,26 @@ pub(super) fn write_violations(
     }
 }
 
+/// Describes the first few cases whose reasons differ in more than their numbers.
+fn examples_of(violations: &[Violation<'_>], question: Question) -> Vec<String> {
+    let mut kinds = BTreeSet::new();
+    let mut examples = Vec::new();
+    for violation in violations {
+        let mut findings = violation.findings.iter();
+        let Some(finding) = findings.find(|finding| finding.question == question) else {
+            continue;
+        };
+
+        let kind = finding.reason.replace(char::is_numeric, "");
+        if examples.len() < ITEMS_MAX && kinds.insert(kind) {
+            let id = truncate(violation.case.id, NAME_CHARS_MAX);
+            let reason = truncate(&readable(&finding.reason), REASON_CHARS_MAX);
+            examples.push(format!("case {id}: {reason}"));
+        }
+    }
+    examples
+}
+
 /// Sums up the cases that answer one question with "no".
 fn question_row(
     selection: &Selection<'_>,
@@ -341,15 +367,13 @@ fn question_row(
     question: Question,
 ) -> Option<Vec<String>> {
     let counts = selection.figures.question(question)?.violations;
-    let (example, finding) = violations.iter().find_map(|violation| {
-        let finding = violation
-            .findings
-            .iter()
-            .find(|finding| finding.question == question)?;
-        Some((violation, *finding))
-    })?;
-    let id = truncate(example.case.id, NAME_CHARS_MAX);
-    let reason = truncate(&readable(&finding.reason), REASON_CHARS_MAX);
+    let mut examples = examples_of(violations, question);
+    if examples.is_empty() {
+        return None;
+    }
+    if selection.bundle.revision() < Revision::V5 {
+        examples.truncate(1);
+    }
 
     let states = [
         ("Resolved", counts.resolved),
@@ -363,8 +387,9 @@ fn question_row(
     Some(vec![
         number(counts.all),
         cell(&format!(
-            "{}. For example, in case {id}: {reason}.",
-            breach(question)
+            "{}. For example, in {}.",
+            breach(question),
+            examples.join(". In ")
         )),
         states.collect::<Vec<_>>().join(" "),
     ])

@@ -8,10 +8,10 @@ use super::decisions::most_frequent;
 use super::exceptions::{Response, is_failed_test};
 use super::gaps::{REASON_CHARS_MAX, as_stated};
 use super::measures;
-use super::words::{counted, number, readable, truncate};
+use super::words::{NAME_CHARS_MAX, counted, number, readable, truncate};
 use crate::bundle::Topic;
-use crate::cases::{Case, Selection};
-use crate::figures::Figures;
+use crate::cases::Selection;
+use crate::figures::{Figures, Ranking};
 
 impl Figures {
     pub(super) fn add_lifted_holds(&mut self, selection: &Selection<'_>) {
@@ -19,14 +19,28 @@ impl Figures {
             let action = record.body.record.get(field::HOLD_ACTION.name());
             HoldAction::of(&record.body.kind, action) == Some(HoldAction::Lift)
         };
-        let lifts = selection
-            .cases
-            .iter()
-            .flat_map(Case::records)
-            .filter(is_lift);
-        self.lifted_holds
-            .extend_texts(lifts.map(|record| record.entry.actor.clone()));
+        let mut actors = Vec::new();
+        let mut cases = Vec::new();
+        for case in &selection.cases {
+            for lift in case.records().filter(is_lift) {
+                actors.push(lift.entry.actor.clone());
+                cases.push(truncate(case.id, NAME_CHARS_MAX));
+            }
+        }
+        self.lifted_holds.extend_texts(actors.into_iter());
+        self.released_cases.extend_texts(cases.into_iter());
     }
+}
+
+/// Names the first few of some cases, so that a reader can see if two lists share one.
+fn name_cases(cases: &Ranking) -> String {
+    let ids: Vec<_> = cases.top.iter().map(|(id, _)| id.as_str()).collect();
+    let lead = if cases.distinct > ids.len() {
+        "among them "
+    } else {
+        ""
+    };
+    format!("{lead}{}", ids.join(", "))
 }
 
 /// Lists every failed test, the harm, and the closed findings that no case shows.
@@ -51,8 +65,9 @@ pub(super) fn failures(selection: &Selection<'_>) -> Vec<String> {
     let harms = &selection.figures.outcomes.harms;
     if harms.total > 0 {
         items.push(format!(
-            "Recorded harm, in {}: {}.",
+            "Recorded harm, in {} ({}): {}.",
             counted(harms.total, "case"),
+            name_cases(&selection.figures.outcomes.harmed_cases),
             most_frequent(harms)
         ));
     }
@@ -75,8 +90,9 @@ pub(super) fn notes(selection: &Selection<'_>) -> Vec<String> {
     }
     if let lifted @ 1.. = figures.lifted_holds.total {
         items.push(format!(
-            "Legal holds (orders to keep records) that were lifted: {}, by {}.",
+            "Legal holds (orders to keep records) that were lifted: {} ({}), by {}.",
             number(lifted),
+            name_cases(&figures.released_cases),
             most_frequent(&figures.lifted_holds)
         ));
     }

@@ -147,7 +147,7 @@ fn write_results(page: &mut Html, selection: &Selection<'_>) {
         "" => page.text("p", "What followed is not recorded."),
         outcomes => page.text(
             "p",
-            &format!("What followed, where it is recorded. {outcomes}"),
+            &format!("What followed, where it is recorded (one outcome a case). {outcomes}"),
         ),
     }
 }
