@@ -130,7 +130,7 @@ impl Retention<'_> {
         }
         if outcome.needed > 0 {
             lines.push(format!(
-                "partly kept until the later turns that repeat them are due: {}",
+                "partly kept until the later turns that repeat them, or their chat, are due: {}",
                 outcome.needed
             ));
         }

@@ -1,6 +1,6 @@
 //! Fetches the outputs and keys with which a file proves cached results.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use candor_ledger::contents::output::OUTPUT_ROLE;
@@ -14,7 +14,10 @@ use candor_ledger::fingerprint::{FieldError, Fingerprint, Pattern};
 use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
 use candor_proto::cache_v1::get_as_of_response::Outcome;
+use candor_records::schema::field;
 use candor_records::timeline::seconds;
+use candor_records::transcript::role;
+use candor_records::view::Record;
 
 use crate::anchor::AnchorOptions;
 use crate::client::Client;
@@ -184,6 +187,29 @@ impl Client {
         }
         Ok(())
     }
+}
+
+/// Says where the answers of a case are that its evidence lacks, because only the cache has them.
+#[doc(hidden)]
+pub fn outputs_in_cache(file: &EvidenceFile) -> Vec<String> {
+    let mut fingerprints = BTreeSet::new();
+    for shown in &file.evidence.entries {
+        if let Ok(entry) = Entry::parse(shown.line.as_bytes())
+            && let Some(record) = Record::of(&entry)
+            && !record.body.content.contains_key(role::ANSWER)
+        {
+            fingerprints.extend(record.get(field::FINGERPRINT).map(str::to_owned));
+        }
+    }
+
+    let warn = |fingerprint: String| {
+        format!(
+            "the file lacks an answer that only the cache may have: export the evidence of {}, with \
+             its contents",
+            escaped(&fingerprint)
+        )
+    };
+    fingerprints.into_iter().map(warn).collect()
 }
 
 /// Says which outputs a file from [`Client::evidence_with_outputs`] does not prove, and why.

@@ -24,6 +24,7 @@ use crate::error::Error;
 use crate::request::record::Search;
 use crate::response::trail::AuditTrail;
 
+pub(super) mod attached;
 mod parties;
 mod spans;
 
@@ -218,19 +219,22 @@ impl CaseSet {
                 linked.push(*call);
             }
         }
-        if !self.members.is_empty() {
+
+        // A review under the ID of a call must not hide that call.
+        let is_remark = |record: &Record<'_>| {
+            record.is_a(RecordKind::Review) || record.is_a(RecordKind::Outcome)
+        };
+        let has_own_use = own
+            .iter()
+            .any(|record| record.is_model_use() || is_observed(record));
+        let is_only_about_a_call = own.is_empty() || (own.iter().any(is_remark) && !has_own_use);
+        if !linked.is_empty() || !is_only_about_a_call {
             return linked;
         }
 
-        // Callers choose `request_id` and `call_id`, which may be the IDs of future cases.
-        let fields = [
-            field::PROVIDER_REQUEST_ID,
-            field::RESPONSE_ID,
-            field::SPAN_ID,
-            field::TRACE_ID,
-        ];
         for record in found {
-            if fields.iter().any(|field| record.get(*field) == Some(&id))
+            let is_in_trace = own.is_empty() && record.get(field::TRACE_ID) == Some(&id);
+            if (is_in_trace || attached::call_ids(*record).any(|call| call == id))
                 && Link::from_fields(&record.body.record).is_none()
                 && linked
                     .first()
@@ -317,7 +321,8 @@ impl Client {
     }
 
     /// Like [`Client::cases`] for many IDs, with few calls. It leaves out those with too many cases.
-    pub(super) async fn case_sets(
+    #[doc(hidden)]
+    pub async fn case_sets(
         &self,
         ids: BTreeSet<String>,
     ) -> Result<BTreeMap<String, CaseSet>, Error> {

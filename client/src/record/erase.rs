@@ -380,8 +380,13 @@ impl Client {
                 (CaseLink::Call, _) => {}
             }
         }
-        if set.with_link(CaseLink::Call).next().is_none() {
-            set.ensure_one_party()?;
+        match set.with_link(CaseLink::Call).next() {
+            None => set.ensure_one_party()?,
+            // Erasing only the review would read as "complete", and leave every word of the call.
+            Some(_) if !scope.whole.is_empty() => {
+                return Err(set.choice("it is also the ID of one call in another case"));
+            }
+            Some(_) => {}
         }
         if scope.whole.is_empty() && scope.partial.is_empty() {
             scope.whole = spellings(typed);

@@ -31,8 +31,8 @@ mod standing;
 pub struct HoldChange {
     /// The `hold` record.
     pub recorded: Recorded,
-    /// The other cases for which it was repeated: those that its ID stands for, their uploads, and
-    /// the other branches of their conversations.
+    /// The other cases for which it was repeated: those that its ID stands for, their uploads, the
+    /// other branches of their conversations, and those that computed their cached answers.
     pub cases: Vec<Subject>,
     /// What the caller should check, such as an ID that has no records.
     pub warnings: Vec<String>,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use candor_ledger::canonical::Value;
-use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::entry::{Entry, Subject, tenant};
 use candor_ledger::ids::Seq;
 
 use crate::schema::{RecordKind, field};
@@ -123,6 +123,28 @@ pub fn is_binding(entry: &Entry) -> bool {
         || record.body.kind.starts_with("candor.")
         || is_among(&BINDING_KINDS)
         || (is_among(&OWN_KINDS) && !is_imported(record))
+}
+
+/// Returns the entry from which a case is somebody else's, if its records about the `former` person
+/// are all retracted, and it was recorded again for another.
+///
+/// For example, a clerk files a decision under Olga, retracts it, and records it for Piet. A review
+/// that follows names nobody, and is about Piet.
+pub fn recorded_again(case: &[&Entry], is_former: impl Fn(&Entry) -> bool) -> Option<Seq> {
+    let retracted = retracted(case);
+    let mut last_former = None;
+    for entry in case.iter().filter(|entry| is_former(entry)) {
+        retracted.get(&entry.seq)?;
+        last_former = last_former.max(Some(entry.seq));
+    }
+
+    let last_former = last_former?;
+    let is_new_start = |entry: &&&Entry| {
+        entry.seq > last_former
+            && !retracted.contains_key(&entry.seq)
+            && !tenant::persons(entry).is_empty()
+    };
+    case.iter().find(is_new_start).map(|entry| entry.seq)
 }
 
 /// Returns the retracted records among these entries, each with its first retraction.

@@ -13,6 +13,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::index::{By, Name};
 use candor_records::lineage::{Follow, Lineage};
 use candor_records::names::person_spellings;
+use candor_records::retraction;
 use candor_records::schema::{Field, Json, field};
 use candor_records::view::Record;
 use candor_report::{Scope, Table};
@@ -178,10 +179,17 @@ impl Person {
             return BTreeSet::new();
         }
 
+        let taken_over = retraction::recorded_again(case, |entry| names_other(&entry));
+        let is_only_theirs = |seq| !is_shared || taken_over.is_some_and(|first| seq >= first);
+        // Without its retraction, a record that was filed by mistake would read as a fact.
+        let retracted = retraction::retracted(case);
+        let own = case.iter().filter(|entry| is_own(entry));
+        let retractions: BTreeSet<_> = own.filter_map(|entry| retracted.get(&entry.seq)).collect();
+
         let is_disclosed = |entry: &Entry| {
             let is_tied = !guessed.contains(&entry.seq)
-                && (is_own(entry) || (!is_shared && Record::of(entry).is_some()));
-            is_tied || self.included.contains(&entry.seq)
+                && (is_own(entry) || (is_only_theirs(entry.seq) && Record::of(entry).is_some()));
+            is_tied || retractions.contains(&entry.seq) || self.included.contains(&entry.seq)
         };
         let digests: BTreeSet<_> = case
             .iter()

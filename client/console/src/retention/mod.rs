@@ -20,6 +20,7 @@ pub(crate) mod early;
 mod examined;
 pub(crate) mod expiry;
 pub(crate) mod forecast;
+mod linked;
 pub(crate) mod minimums;
 mod periods;
 mod run;

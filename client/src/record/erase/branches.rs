@@ -1,4 +1,9 @@
 //! Finds the other cases that share a beginning or a session ID with the calls of one.
+//!
+//! For example, Ann and a stranger both ask "What are your opening hours?", and get the same answer.
+//! Each then sends that exchange again with a further question. Without a session ID, the gateway
+//! cannot tell which of them continues which call, so it may record Ann's second turn in another
+//! case. An erasure of Ann lists that case as a candidate, unless it names somebody.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,7 +63,7 @@ impl Branches {
 
     /// Returns whether the other record leads to a case.
     fn add(&mut self, call: Record<'_>, other: Record<'_>, relation: Relation) -> bool {
-        // Any other writer could repeat an ID that it has read.
+        // Another application could copy a call's ID into its own record, to have that erased too.
         if other.entry.subject == call.entry.subject || other.entry.actor != call.entry.actor {
             return false;
         }
@@ -108,7 +113,8 @@ fn linking_ids<'e>(records: &[Record<'e>]) -> BTreeMap<String, Vec<(Record<'e>, 
         };
 
         add(Some(branch_key(span)), Relation::Continuation);
-        // Everybody gets the same greeting. If this one's reply is known, the others are strangers'.
+        // A thousand chats may follow the answer "Hello, how can I help?". If a call that names Ann
+        // has continued hers, the other 999 are not her conversation, so they are not looked up.
         if !continued_by_name.contains(span) {
             add(marks.answer_key(), Relation::Continuation);
         }

@@ -16,7 +16,7 @@ use candor_records::view::Record;
 use super::aliases::persons;
 use crate::client::Client;
 use crate::error::Error;
-use crate::record::cases::{by_decision, by_trace};
+use crate::record::cases::{attached, by_decision, by_trace};
 use crate::record::search::NextPage;
 use crate::request::record::Search;
 
@@ -92,6 +92,9 @@ impl Copies {
 
         let mut copies = Self::default();
         copies.add_named_after(client, subject, &traces).await?;
+        for case in attached::find(client, &calls).await? {
+            copies.cases.entry(case).or_default().is_trace = true;
+        }
         copies.add_by_id(client, subject, &calls).await?;
         let of_traces = search(client, traces).await?;
         copies.add_from_traces(of_traces, subject, &calls, names);

@@ -434,10 +434,14 @@ impl<'e> Eraser<'e> {
         };
 
         let names = Names::new(pseudonyms.iter().map(String::as_str).collect(), &records);
-        let (others, own) = records
-            .iter()
-            .copied()
-            .partition(|record: &Record<'t>| names.is_about_another(*record));
+        let entries: Vec<_> = records.iter().map(|record| record.entry).collect();
+        let is_named =
+            |entry: &Entry| Record::of(entry).is_some_and(|record| names.has_any(&persons(record)));
+        let handed_over = retraction::recorded_again(&entries, is_named);
+        let (others, own) = records.iter().copied().partition(|record: &Record<'t>| {
+            names.is_about_another(*record)
+                || handed_over.is_some_and(|first| record.entry.seq >= first)
+        });
         Partition {
             own,
             others,
@@ -651,7 +655,10 @@ impl<'e> Eraser<'e> {
             self.shared.add(&event.entry, write);
         }
 
-        let description = format!("the output of entry {}", entry.seq);
+        let mut description = format!("the output of entry {}", entry.seq);
+        if let Some(equal) = equal_versions(&trail, write_seq, digest) {
+            description = format!("{description}, which the same request stored again in {equal}");
+        }
         self.enqueue(&entry.subject, digest, description);
         self.flush_if_full().await
     }
@@ -763,6 +770,25 @@ impl<'e> Eraser<'e> {
             description,
         });
     }
+}
+
+/// Names the other versions of a result that are the same stored value as that of a write.
+fn equal_versions(trail: &AuditTrail, write_seq: Seq, digest: [u8; 32]) -> Option<String> {
+    let (_, own) = trail
+        .writes()
+        .find(|(event, _)| event.entry.seq == write_seq)?;
+    let mut first_writes = BTreeMap::new();
+    for (event, write) in trail.writes() {
+        if write.output_hash == digest && write.version != own.version {
+            first_writes.entry(write.version).or_insert(event.entry.seq);
+        }
+    }
+
+    let first = first_writes.values().next()?;
+    Some(match first_writes.len() - 1 {
+        0 => format!("entry {first}"),
+        more => format!("entry {first} and {more} more"),
+    })
 }
 
 fn describe_export(entry: &Entry) -> String {

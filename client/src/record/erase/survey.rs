@@ -318,7 +318,8 @@ fn readable_calls(
     calls.map(|call| call.entry.clone())
 }
 
-/// A line that names somebody is theirs.
+/// Returns the sequences of turns in which no call names a person. If only the third of five turns
+/// names Bo, all five are Bo's, and none is a candidate in the erasure of anybody else.
 fn unnamed_lines<'e>(records: &[Record<'e>], branches: &Branches) -> Vec<Vec<Record<'e>>> {
     let lineage = Lineage::new(records, &branches.forks);
     let mut lines = lineage.lines();

@@ -1,11 +1,12 @@
-//! Extends a legal hold to the other cases that its ID stands for, and to their branches and files.
+//! Extends a legal hold to the other cases that its ID stands for, and to their branches, their files
+//! and the sources of their cached answers.
 //!
 //! Each gets a *derived* hold of its own, so that nodes, backups and auditors need no further rule.
 //! Its `reason_code` has the entry of the hold that somebody set: `part-of-entry-41`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
@@ -13,13 +14,14 @@ use candor_records::action::Observer;
 use candor_records::lineage::Follow;
 use candor_records::names;
 use candor_records::schema::{HoldAction, RecordFields, RecordKind, field};
+use candor_records::transcript::role;
 use candor_records::view::Record;
 
 use super::HoldChange;
 use super::standing::{CANDIDATE_PREFIX, PART_PREFIX, StandingHolds};
 use crate::client::Client;
 use crate::error::{Error, list_cases};
-use crate::record::cases::{CaseLink, CaseMember};
+use crate::record::cases::{CaseLink, CaseMember, attached};
 use crate::record::erase::candidate::CandidateReason;
 use crate::record::erase::files;
 use crate::record::erase::survey::{Start, Survey, records_of};
@@ -44,7 +46,8 @@ impl Client {
         }
 
         let mut target = match set.members() {
-            [only] if only.id != names::name(&id) => Some(only),
+            // The ID of a call may later be that of a decision too, so its hold stays where it is.
+            [only] if only.id != names::name(&id) && only.link != CaseLink::Call => Some(only),
             _ => None,
         };
         if field::HOLD_ACTION.read(&hold.record) == Some(HoldAction::Lift) {
@@ -198,6 +201,7 @@ pub(super) async fn set(client: &Client, change: &mut HoldChange) -> Result<(), 
     }
 
     let mut observed = BTreeSet::new();
+    let mut sources = BTreeSet::new();
     for case in parts.clone() {
         let trail = client.trail_or_empty(&case).await?;
         let records = records_of(&trail);
@@ -209,7 +213,19 @@ pub(super) async fn set(client: &Client, change: &mut HoldChange) -> Result<(), 
         }
         let uploads = files::find(client, &records).await?.into_iter();
         parts.extend(uploads.map(|upload| upload.entry.subject));
+        parts.extend(attached::find(client, &records).await?);
+        sources.extend(sources_of_hits(client, &records, &mut change.warnings).await?);
     }
+
+    sources.retain(|case| !parts.contains(case));
+    if !sources.is_empty() {
+        change.warnings.push(format!(
+            "the hold is set on these cases too, because they have the only copy of an answer that \
+             it got from the cache: {}",
+            list(&sources)
+        ));
+    }
+    parts.extend(sources);
 
     let mut survey = Survey::new(client, observed, Start::WholeCase, Follow::Line).await?;
     let mut branches: BTreeSet<_> = survey
@@ -256,6 +272,48 @@ pub(super) async fn set(client: &Client, change: &mut HoldChange) -> Result<(), 
         .warnings
         .extend(gaps.map(|gap| format!("the hold does not cover {gap}")));
     Ok(())
+}
+
+/// Returns the cases that computed the answers which these calls got from the cache and did not
+/// store. The nodes keep a cached output only for a hold on the case of its write.
+async fn sources_of_hits(
+    client: &Client,
+    records: &[Record<'_>],
+    warnings: &mut Vec<String>,
+) -> Result<BTreeSet<Subject>, Error> {
+    let mut sources = BTreeSet::new();
+    for record in records {
+        let Some(read_seq) = record.get(field::READ_SEQ) else {
+            continue;
+        };
+        if record.body.content.contains_key(role::ANSWER) {
+            continue;
+        }
+        let Some(Body::ReadHit(hit)) = body_at(client, Seq(read_seq)).await? else {
+            continue;
+        };
+        let Some(Body::Write(write)) = body_at(client, hit.write_seq).await? else {
+            continue;
+        };
+
+        match write.told.decision {
+            Some(case) => drop(sources.insert(Subject::Decision(case))),
+            None => warnings.push(format!(
+                "the hold does not cover the cached answer of entry {}, which was computed for no \
+                 case: export it with `candor evidence FINGERPRINT --contents`",
+                record.entry.seq
+            )),
+        }
+    }
+    Ok(sources)
+}
+
+async fn body_at(client: &Client, seq: Seq) -> Result<Option<Body>, Error> {
+    match client.entry(seq).await {
+        // It has expired, or its caller has stated a wrong number.
+        Err(error) if error.error_code() == Some(ErrorCode::EntryNotFound) => Ok(None),
+        found => Ok(Some(found?.entry.body)),
+    }
 }
 
 /// Lifts the holds that were derived from one that was just lifted, unless they have another reason.

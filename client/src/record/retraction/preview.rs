@@ -155,6 +155,9 @@ impl Client {
             parsed.push(id);
         }
 
+        for gap in self.flush_gateways().await? {
+            tracing::warn!("the retraction does not cover {gap}");
+        }
         let mut sets = self.case_sets(parsed.iter().cloned().collect()).await?;
         let mut searches = Vec::new();
         for id in &parsed {
