@@ -30,6 +30,10 @@ pub(crate) struct CheckedEvidence {
 
 pub(crate) fn run(args: &VerifyArgs, output: Output) -> CommandResult {
     let (policy, trust) = TrustSummary::read(&args.trust)?;
+    if args.evidence.is_dir() {
+        let problem = "this is a directory: to audit a whole ledger, use `candor-audit ledger`";
+        return Err(ReadError::new(&args.evidence, problem));
+    }
     let text = read::text(&args.evidence, EVIDENCE_LEN_MAX)?;
     run_on(&text, args, &policy, &trust, output)
 }

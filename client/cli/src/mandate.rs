@@ -1,16 +1,19 @@
 //! `candor model approve` and `reference`, and the judgement in `candor record show`.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow};
-use candor_client::{ChangeOptions, Client, NewRecord, Story, owner};
+use candor_client::{ChangeOptions, Client, NewRecord, Search, Story, owner};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::escape::escaped;
 use candor_ledger::rules::roles::Role;
 use candor_records::mandate::{Histogram, Limit, Mandate, Tail};
+use candor_records::names;
 use candor_records::schema::{ModelEvent, RecordFields, RecordKind, field};
+use candor_records::view::Record;
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -91,14 +94,16 @@ pub(crate) struct JudgeArgs {
 }
 
 impl JudgeArgs {
-    /// Adds the judgement, if one is wanted, to a timeline's JSON and text.
+    /// Adds the judgement to a timeline's JSON and text, if that is asked for or its model
+    /// [has a mandate](has_mandate).
     pub(crate) fn add_to(
         &self,
         timeline: &Story,
+        has_mandate: bool,
         (mut fields, text): (Value, String),
     ) -> (Value, String) {
         let is_requested = self.judge || !self.approvers.is_empty();
-        if timeline.is_register() || !(is_requested || timeline.approvals().has_mandate()) {
+        if timeline.is_register() || !(is_requested || has_mandate) {
             return (fields, text);
         }
 
@@ -108,6 +113,32 @@ impl JudgeArgs {
         }
         (fields, format!("{text}\n{judgement}"))
     }
+}
+
+/// Returns whether any version of a case's models has a mandate. The use of another version, which
+/// nobody has approved, is then the violation that most needs showing.
+pub(crate) async fn has_mandate(client: &Client, story: &Story) -> anyhow::Result<bool> {
+    if story.approvals().has_mandate() {
+        return Ok(true);
+    }
+
+    let events = story.trail.entries.iter();
+    let records = events.filter_map(|event| Record::of(&event.entry));
+    let uses = records.filter(|record| record.is_model_use());
+    let models: BTreeSet<_> = uses.filter_map(|record| record.get(field::MODEL)).collect();
+    for model in models {
+        let search = Search {
+            model: Some(names::display(model).into_owned()),
+            kind: Some(RecordKind::Model.to_string()),
+            ..Search::default()
+        };
+        let events = client.find_all(&search).await?;
+        let mut records = events.iter().filter_map(|event| Record::of(&event.entry));
+        if records.any(|record| record.has(field::MANDATE)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// In a ledger's directory, acts as the administrator if only that one's approval would count.
@@ -196,7 +227,7 @@ pub(crate) fn approve(args: &ApproveArgs, output: Output) -> anyhow::Result<Exit
         };
         let recorded = client.add_record(record, ChangeOptions::default()).await?;
         output.print(recorded_json(&recorded), || {
-            let subject = candor_records::names::display_subject(&recorded.entry.subject);
+            let subject = names::display_subject(&recorded.entry.subject);
             let result = if is_void {
                 format!("recorded   {subject}, but NOT approved")
             } else {

@@ -101,8 +101,35 @@ fn the_reference_page_is_up_to_date() {
         });
     let lines: Vec<&str> = body.trim_end().lines().map(str::trim_end).collect();
     let body = list_exit_statuses_once(&list_shared_options_once(&lines));
-    let page = format!("{HEADER}{body}");
+    let page = format!("{HEADER}{}", refer_to_the_auditors_page(&body));
     expect_test::expect_file!["../../../../docs/reference/cli.md"].assert_eq(&page);
+}
+
+/// Replaces the arguments that `candor audit` shares with `candor-audit` by a link.
+fn refer_to_the_auditors_page(body: &str) -> String {
+    let other = include_str!("../../../../docs/reference/cli-audit.md");
+    let shorten = |section: &str| {
+        let (name, _) = section.strip_prefix("`candor audit ")?.split_once('`')?;
+        let (_, theirs) = other.split_once(&format!("## `candor-audit {name}`"))?;
+        let theirs = theirs.split("\n## ").next()?;
+
+        let (start, arguments) = section.split_once("**Usage:**")?;
+        let summary: Vec<_> = start.split("\n\n").take(2).collect();
+        let own: Vec<_> = arguments
+            .lines()
+            .filter(|line| line.starts_with("* `") && !theirs.contains(line))
+            .collect();
+        let link = format!("[`candor-audit {name}`](cli-audit.md#candor-audit-{name})");
+        let rest = match own.as_slice() {
+            [] => ".".to_owned(),
+            own => format!(", with these differences:\n\n{}", own.join("\n")),
+        };
+        Some(format!("{}\n\nIt is {link}{rest}\n", summary.join("\n\n")))
+    };
+
+    let sections = body.split("\n## ");
+    let sections = sections.map(|section| shorten(section).unwrap_or_else(|| section.to_owned()));
+    sections.collect::<Vec<_>>().join("\n## ")
 }
 
 #[test]

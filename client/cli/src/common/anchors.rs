@@ -89,7 +89,11 @@ impl AnchorArgs {
         if let Some(warning) = credentials::warning_for_evidence(&file) {
             eprintln!("warning: {warning}");
         }
-        if !with_contents {
+        if with_contents {
+            for warning in candor_client::outputs_in_cache(&file) {
+                eprintln!("warning: {warning}");
+            }
+        } else {
             let lines = file.evidence.entries.iter().map(|entry| &entry.line);
             ShownEntries::from_lines(lines)
                 .warn_of_later_changes(client)

@@ -6,7 +6,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::ensure;
-use candor_client::{Client, Error, IndexOptions, IndexQuery, Recorded, Search};
+use candor_client::{
+    CaseLink, Client, Error, IndexOptions, IndexQuery, Recorded, Search, list_cases,
+};
 use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;
@@ -72,6 +74,13 @@ impl EvidenceArgs {
     ) -> anyhow::Result<ExitCode> {
         let (file, report) = session::block_on(async {
             let client = find.connection.client()?;
+            if let Some(id) = find
+                .search
+                .as_ref()
+                .and_then(|search| search.decision.as_ref())
+            {
+                check_own_case(&client, id).await?;
+            }
             let mut query = self.index_query(&client, find.search.as_ref()).await?;
             if let Some(entries) = self.entries.clone() {
                 query = query.within(entries);
@@ -274,4 +283,27 @@ fn parse_entries(text: &str) -> Result<RangeInclusive<Seq>, String> {
         Some(range) if !range.is_empty() => Ok(range),
         _ => Err("expected two ascending positions, such as 0..499999 or 500000..".to_owned()),
     }
+}
+
+/// The index knows a case only by its own ID, so it would prove that a chat's session has no entries.
+async fn check_own_case(client: &Client, id: &str) -> anyhow::Result<()> {
+    let set = client.cases(id).await?;
+    let (own, others): (Vec<_>, Vec<_>) = set
+        .members()
+        .iter()
+        .partition(|member| member.link == CaseLink::Own);
+    if others.is_empty() {
+        return Ok(());
+    }
+
+    let ids: Vec<_> = others.iter().map(|member| member.id.clone()).collect();
+    let problem = format!(
+        "`{}` stands for cases with IDs of their own, and a complete answer covers only one ID: ask \
+         for {}",
+        escaped(id),
+        list_cases(&ids)
+    );
+    ensure!(!own.is_empty(), "{problem}");
+    eprintln!("warning: {problem}");
+    Ok(())
 }

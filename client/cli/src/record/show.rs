@@ -61,6 +61,7 @@ struct Timeline {
     story: Story,
     transcript: Transcript,
     readers: Vec<Reader>,
+    has_mandate: bool,
 }
 
 /// The records that have an ID, newest first.
@@ -114,9 +115,10 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
             story,
             transcript,
             readers,
+            has_mandate,
         } = timeline;
         let rendered = (to_json(story)?, story.text_with(transcript, args.raw));
-        let (mut fields, timeline) = args.judge.add_to(story, rendered);
+        let (mut fields, timeline) = args.judge.add_to(story, *has_mandate, rendered);
         text.push(timeline.trim_end_matches('\n'));
         add_readers(readers, &mut fields, &mut text);
         timelines_json.push(fields);
@@ -286,6 +288,7 @@ impl Arguments {
         };
         let readers = client.readers(&story.trail).await?;
         Ok(Some(Timeline {
+            has_mandate: crate::mandate::has_mandate(client, &story).await?,
             story,
             transcript,
             readers,

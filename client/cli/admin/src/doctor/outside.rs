@@ -24,8 +24,7 @@ const QUIET_MAX: Duration = Duration::from_secs(70);
 /// A day's anchor is due an hour after midnight.
 const DAILY_GRACE_US: u64 = 3_600_000_000;
 
-const READ_LOG: &str =
-    "check that `candor ops anchor` runs; its log names the cause: docs/guides/anchoring.md";
+const READ_LOG: &str = "the log of `candor serve`, or of `candor ops anchor` in a cluster, names the cause: docs/guides/anchoring.md";
 
 /// The ledger, as the auditors' policy accepts it.
 pub(super) struct Ledger<'a> {

@@ -50,7 +50,9 @@ pub(super) struct Audit<'a> {
     /// The first checkpoint after each such change.
     changes: Vec<ParsedCheckpoint>,
     state: AuditState,
-    /// The entries whose values are expected. Without any, erasures are not noted there either.
+    /// `state` lists the values that the entries before this position refer to, and drops one when
+    /// any entry erases it. With 100, it lists a prompt of entry 40 until entry 150 erases that. With
+    /// 0, it keeps no list.
     expected_until: u64,
     /// The erasures from the entry `erased_from` on.
     erased: BTreeSet<ValueName>,

@@ -74,6 +74,10 @@ impl Branches {
 
     /// Chooses the branch that was last in use, for a restore that trusts them all. Fails if it may
     /// be a copy beside which the real ledger went on.
+    ///
+    /// For example, `main` ends on Monday, and a restore on Tuesday starts a branch that gets new
+    /// records: that one is chosen. If `main` has records from Wednesday too, two copies were in use,
+    /// and only a person can say which is the real one.
     #[compiled_once]
     pub async fn in_use(&self) -> anyhow::Result<&Branch> {
         let mut used = Vec::new();
