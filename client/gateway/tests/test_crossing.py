@@ -254,17 +254,26 @@ class Customer:
     def event_retraction(self):
         fields = {"reviewer": "u-5", "action": "confirm"}
         added = self.ledger.client.add(self.id, fields, kind="review", contents={"why": self.say()})
-        self.ledger.client.retract(entries=added.seq, **ORDER)
+        if self.chance.random() < 0.5:
+            self.ledger.client.retract(entries=added.seq, **ORDER)
+            return
+
+        order = {**ORDER, "entries": [added.seq]}
+        done = self.ledger.api(f"cases/{self.id}/retractions", order).raise_for_status().json()
+        assert [(record["entry"], record["retracted"]) for record in done["records"]] == [
+            (added.seq, True)
+        ], done
 
     # The evidence comes first, because it alone of these waits for the gateway.
     def verb_1_evidence(self):
         out = f"{self.seed}.json"
-        if self.chance.random() < 0.5:
-            self.ledger.run("evidence", self.id, "--contents", "--out", out)
-        else:
-            (self.ledger.folder / out).write_text(
-                self.ledger.client.evidence(self.id, contents=True)
-            )
+        write = (self.ledger.folder / out).write_text
+        ways = [
+            lambda: self.ledger.run("evidence", self.id, "--contents", "--out", out),
+            lambda: write(self.ledger.client.evidence(self.id, contents=True)),
+            lambda: write(self.ledger.api(f"cases/{self.id}/evidence?contents=true").text),
+        ]
+        self.chance.choice(ways)()
         return self.ledger.run("verify", out, "--require", "contents", "--verbose")
 
     def verb_find(self):
@@ -282,6 +291,9 @@ class Customer:
         others = [self.ledger.api(f"cases/{id}").json() for id in case.get("other_cases", [])]
         seqs = [seq for each in [case, *others] for seq in self.entries(each["records"])]
         return "".join(self.read(seq) for seq in seqs)
+
+    def verb_transcript(self):
+        return "".join(text.text for text in self.ledger.client.transcript(self.id))
 
     def verb_report(self):
         out = self.ledger.folder / f"{self.seed}.html"
@@ -326,20 +338,23 @@ class Customer:
         return result.get("status", result)
 
 
-class Crossing(unittest.TestCase):
-    def test_every_verb_means_the_same_records_by_every_name_whatever_has_happened(self):
+class WithModel(unittest.TestCase):
+    def setUp(self):
         self.enterContext(warnings.catch_warnings())
         warnings.simplefilter("ignore", candor.CandorWarning)
         # `candor.open` looks for the program there.
         path = os.path.dirname(PROGRAM) + os.pathsep + os.environ["PATH"]
         self.enterContext(mock.patch.dict(os.environ, PATH=path))
-        model = Scripted()
-        self.addCleanup(model.server_close)
-        self.addCleanup(model.shutdown)
+        self.model = Scripted()
+        self.addCleanup(self.model.server_close)
+        self.addCleanup(self.model.shutdown)
 
+
+class Crossing(WithModel):
+    def test_every_verb_means_the_same_records_by_every_name_whatever_has_happened(self):
         for first in range(FIRST, LAST + 1, CUSTOMERS_PER_LEDGER):
             with tempfile.TemporaryDirectory() as folder:
-                ledger = Ledger(Path(folder), model)
+                ledger = Ledger(Path(folder), self.model)
                 try:
                     self.cross(ledger, range(first, min(first + CUSTOMERS_PER_LEDGER, LAST + 1)))
                 finally:
@@ -393,6 +408,102 @@ class Crossing(unittest.TestCase):
         customer.change_hold("lift")
         self.assertEqual(customer.erase(), "complete")
         self.assertEqual(readable(), set())
+
+
+class Neighbours(WithModel):
+    """Records that belong together, or do not, although their IDs say otherwise."""
+
+    def test_a_case_keeps_what_is_its_own_and_nothing_of_its_neighbours(self):
+        self.ledger = Ledger(Path(self.enterContext(tempfile.TemporaryDirectory())), self.model)
+        self.addCleanup(self.ledger.stop)
+        for check in methods(self, "check_"):
+            with self.subTest(check.__name__):
+                check(Customer(new_id(), self.ledger), self.ledger.client)
+
+    def check_a_call_and_a_review_under_its_request_id_stay_together(self, customer, client):
+        request = str(uuid.uuid4())
+        customer.headers = {"x-request-id": request}
+        chat = customer.turn()
+        customer.id = request
+        customer.event_review()
+        self.assertEqual(set(WORD.findall(customer.verb_1_evidence())), customer.words)
+
+        client.set_hold(request, approver="legal")
+        self.assertEqual(client.erase_decision(chat, **ORDER).status, "incomplete")
+        with self.assertRaisesRegex(candor.CandorError, "also the ID of one call"):
+            client.erase_decision(request, **ORDER)
+
+        client.lift_hold(request, approver="legal")
+        client.set_hold(chat, approver="legal")
+        self.assertEqual(client.erase_decision(f"only:{request}", **ORDER).status, "incomplete")
+        client.lift_hold(chat, approver="legal")
+        self.assertEqual(client.erase_person(customer.person, **ORDER).status, "complete")
+        self.assertEqual(WORD.findall(customer.verb_transcript()), [])
+
+    def check_a_hold_keeps_an_answer_that_came_from_the_cache(self, customer, client):
+        fields = candor.request_fields({"model": "m", "prompt": new_id()}, model_version="1")
+        for name in ["anna", "bo"]:
+            options = {"decision": f"claim-{name}", "person": name, "sealed": True}
+            client.get_or_compute(fields, customer.say, 3600, **options)
+
+        client.set_hold("claim-bo", approver="legal")
+        self.assertEqual(client.erase_person("anna", **ORDER).status, "incomplete")
+        output = customer.read_output(client.fingerprint(fields))
+        self.assertEqual(set(WORD.findall(output)), customer.words)
+        client.lift_hold("claim-bo", approver="legal")
+        self.assertEqual(client.erase_person("anna", **ORDER).status, "complete")
+
+    def check_a_case_that_is_filed_again_is_the_new_persons(self, customer, client):
+        wrong = client.add(customer.id, {**customer.decision(), "person": "olga"})
+        client.add(customer.id, customer.decision())
+        client.retract(entries=wrong.seq, **ORDER)
+        customer.event_review()
+        (note,) = customer.words
+
+        reports = {}
+        for person in ["olga", customer.person]:
+            self.ledger.run("report", "--person", person, "--contents", "--out", "person.html")
+            reports[person] = (self.ledger.folder / "person.html").read_text()
+        self.assertIn("since retracted", reports["olga"])
+        self.assertNotIn(note, reports["olga"])
+        self.assertIn(note, reports[customer.person])
+
+        client.erase_person("olga", **ORDER)
+        found = client.find_phrase(note)
+        self.assertEqual([hit.subject for hit in found.hits], [f"decision:{customer.id}"])
+
+    def check_a_review_does_not_overtake_its_decision(self, customer, client):
+        customer.way_json_api()
+        review = {"subject": customer.id, "kind": "review"}
+        review["fields"] = {"reviewer": "u-4", "action": "stop"}
+        self.ledger.api("records", {"records": [review]}).raise_for_status()
+        kinds = [record.entry["body"]["kind"] for record in client.find(decision=customer.id)]
+        self.assertEqual(kinds, ["review", "decision"])
+
+        customer.way_json_api()
+        retraction = self.ledger.api(f"cases/{customer.id}/retractions", ORDER).json()
+        self.assertEqual(len(retraction["records"]), 3)
+
+    def check_no_session_is_proved_absent(self, customer, client):
+        customer.way_session()
+        self.ledger.wait_until_recorded()
+        ask = ["record", "find", "--decision", customer.id, "--evidence", "all.json"]
+        self.assertIn("IDs of their own", self.ledger.attempt(*ask).stderr)
+
+    # This one comes last, because its rules make the others' contents due.
+    def check_z_a_review_has_the_minimum_of_its_chat(self, customer, client):
+        customer.way_session()
+        customer.event_review()
+        stranger = Customer(new_id(), self.ledger)
+        stranger.event_review()
+
+        rule = "[[retention.rule]]\nname = '{}'\n{}\n".format
+        rules = rule("chats", "model = 'm'\ndays = 30") + rule("rest", "days = 0")
+        (self.ledger.folder / "settings.toml").write_text(rules)
+        self.ledger.run("settings", "set", "settings.toml")
+        self.ledger.run("retention", "run", "--approver", "dpo")
+        self.assertEqual(set(WORD.findall(customer.verb_transcript())), customer.words)
+        self.assertEqual(WORD.findall(stranger.verb_transcript()), [])
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use candor_client::find::{Access, Wanted};
+use candor_client::find::{Access, RecordFilter, Wanted};
 use candor_client::{
     AnchorOptions, CandidateReview, ChangeOptions, Client, ClientBuilder, ComputeOptions, Config,
     Environment, ErasureTarget, Error, Flights, GetOptions, LedgerDirectory, LocalLedger, Lookup,
@@ -30,7 +30,7 @@ use crate::local::LedgerShare;
 use crate::process::{self, PerProcess};
 use crate::records;
 use crate::results::{AuditTrail, RawErasure, RawPreview, Recorded, SearchPage, Value, raw_hold};
-use crate::{cases, rows};
+use crate::{cases, rows, words};
 
 const CONFIG_NAME: &str = "client.toml";
 
@@ -386,10 +386,14 @@ impl Connection {
             let (set, gaps) = client
                 .evidence_of(&subject, contents, Some(&options))
                 .await?;
-            let warnings = gaps
+            let mut warnings: Vec<_> = gaps
                 .iter()
-                .map(|gap| format!("the evidence does not cover {gap}"));
-            Ok((set.render(), warnings.collect()))
+                .map(|gap| format!("the evidence does not cover {gap}"))
+                .collect();
+            if contents {
+                warnings.extend(set.files().flat_map(candor_client::outputs_in_cache));
+            }
+            Ok((set.render(), warnings))
         })
     }
 
@@ -435,8 +439,30 @@ impl Connection {
         })
     }
 
-    /// Returns a page of search results, continuing from `after` if it is given. `filters` holds
-    /// the decision, trace ID, person, model, model version, actor and kind, and the bounds of a period.
+    fn transcript<'py>(&self, py: Python<'py>, id: String) -> PyResult<Bound<'py, PyAny>> {
+        self.run(py, async move |client: Client| {
+            words::transcript(&client, &id).await
+        })
+    }
+
+    fn find_phrase<'py>(
+        &self,
+        py: Python<'py>,
+        phrase: String,
+        filters: [Option<String>; 9],
+        limit: usize,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        self.run(py, async move |client: Client| {
+            let (search, period) = records::parse_filters(filters)?;
+            let mut filter = RecordFilter::default();
+            filter.search = search;
+            filter.from = period.as_ref().map(|period| *period.start());
+            filter.to = period.as_ref().map(|period| *period.end());
+            words::find_phrase(&client, &phrase, filter, limit).await
+        })
+    }
+
+    /// Returns a page of search results, continuing from `after` if it is given.
     fn find<'py>(
         &self,
         py: Python<'py>,
@@ -446,44 +472,22 @@ impl Connection {
     ) -> PyResult<Bound<'py, PyAny>> {
         let next = after.map(|page| page.get().next());
         self.run(py, async move |client: Client| {
-            let [
-                decision,
-                trace_id,
-                person,
-                model,
-                model_version,
-                actor,
-                kind,
-                since,
-                until,
-            ] = filters;
-
+            let (search, period) = records::parse_filters(filters)?;
             let results = match next {
                 Some(Some(next)) => Some(client.find_more(&next).await?),
                 // `after` was the last page.
                 Some(None) => None,
                 None => {
-                    let search = Search {
-                        decision,
-                        trace_id,
-                        person,
-                        model,
-                        model_version,
-                        actor,
-                        kind,
-                    };
                     let client = client.clone().with_lost_keys(&lost_keys);
-                    Some(
-                        match records::parse_period(since.as_deref(), until.as_deref())? {
-                            Some(period) => client.find_in_period(&search, period).await?,
-                            None if search == Search::default() => {
-                                client
-                                    .find_in_period(&search, Micros(0)..=Micros(u64::MAX))
-                                    .await?
-                            }
-                            None => client.find_records(&search).await?,
-                        },
-                    )
+                    Some(match period {
+                        Some(period) => client.find_in_period(&search, period).await?,
+                        None if search == Search::default() => {
+                            client
+                                .find_in_period(&search, Micros(0)..=Micros(u64::MAX))
+                                .await?
+                        }
+                        None => client.find_records(&search).await?,
+                    })
                 }
             };
             match results {

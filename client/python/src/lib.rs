@@ -19,6 +19,7 @@ mod results;
 mod rows;
 mod schema;
 mod termination;
+mod words;
 
 #[pymodule]
 mod _candor {

@@ -162,8 +162,35 @@ fn still_unknown(item: &Item, error: Error) -> Error {
     }
 }
 
+/// Parses the filters of a search, as Python passes them.
+pub(crate) fn parse_filters(
+    filters: [Option<String>; 9],
+) -> Result<(Search, Option<RangeInclusive<Micros>>), Error> {
+    let [
+        decision,
+        trace_id,
+        person,
+        model,
+        model_version,
+        actor,
+        kind,
+        since,
+        until,
+    ] = filters;
+    let search = Search {
+        decision,
+        trace_id,
+        person,
+        model,
+        model_version,
+        actor,
+        kind,
+    };
+    Ok((search, parse_period(since.as_deref(), until.as_deref())?))
+}
+
 /// Parses the inclusive bounds of a search by time.
-pub(crate) fn parse_period(
+fn parse_period(
     since: Option<&str>,
     until: Option<&str>,
 ) -> Result<Option<RangeInclusive<Micros>>, Error> {

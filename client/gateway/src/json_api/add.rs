@@ -195,6 +195,7 @@ async fn add(call: ApiCall, request: AddRequest) -> Result<AddResponse, Problem>
         .await?;
     let (status, records) =
         if request.wait || request.evidence || !write::may_journal(&call, &records) {
+            warnings.extend(wait_for_decisions(&call, &records).await?);
             let recorded = all_recorded(write::to_ledger(&call, records).await?)?;
             warnings.extend(call.client.check_outcomes(&recorded).await);
             for hold in recorded.iter().filter(|item| is_hold(&item.entry)) {
@@ -219,6 +220,21 @@ async fn add(call: ApiCall, request: AddRequest) -> Result<AddResponse, Problem>
         records,
         warnings,
     })
+}
+
+/// Keeps a review or an outcome from overtaking its decision, which may still be in a journal. A
+/// verdict would read a stop as one that came before the decision. Returns the warnings.
+async fn wait_for_decisions(call: &ApiCall, records: &[NewRecord]) -> Result<Vec<String>, Problem> {
+    let follows_a_decision = |record: &NewRecord| {
+        record.kind == RecordKind::Review || record.kind == RecordKind::Outcome
+    };
+    if !records.iter().any(follows_a_decision) {
+        return Ok(Vec::new());
+    }
+
+    let gaps = call.reader().flush_gateways().await?;
+    let warn = |gap| format!("this was recorded before {gap}");
+    Ok(gaps.iter().map(warn).collect())
 }
 
 /// Returns the records and the warnings about them, unless any is invalid.

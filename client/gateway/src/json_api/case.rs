@@ -8,16 +8,18 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use candor_client::{
     AnchorOptions, AuditTrail, CaseMember, CaseSet, Client, Error, ErrorCode, EvidenceSet, Gap,
-    Search,
+    Search, outputs_in_cache,
 };
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
+use candor_records::credentials;
 use candor_records::schema::RecordKind;
 use candor_records::summary::CaseSummary;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::call::ApiCall;
 use super::operation::{ApiOperation, Declaration, NoParameters, ResponseBody};
@@ -27,6 +29,15 @@ use super::write::search_for;
 
 /// The most entries of a case that the gateway holds in memory for one request.
 const MAX_ENTRIES: u64 = 10_000;
+
+/// The most stored bytes of contents in one evidence file.
+const MAX_CONTENTS_BYTES: u64 = 32 << 20;
+
+/// An export holds its contents as stored, opened, in base64, and in the file.
+const EXPORT_COST_FACTOR: usize = 8;
+
+/// Each warning is a header, and proxies limit the size of those.
+const MAX_WARNINGS: usize = 8;
 
 /// The number of newest search results among which a case's own newest record is looked for.
 const SIZE_CHECK_RECORDS: u32 = 16;
@@ -60,7 +71,8 @@ pub(super) fn evidence_operation() -> ApiOperation {
         description: "Returns a file that proves the case's entries, at most 10,000, to anyone with \
             the trust policy. If the ID stands for several cases of one person, the file has them all. \
             The header `x-candor-not-covered` names each gateway whose calls may be missing. \
-            Needs the right `read`, `audit` or `entries`.",
+            `x-candor-warning` names a credential among the contents, or an answer that only the cache has. Needs the right `read`, \
+            `audit` or, without contents, `entries`.",
         example: "",
         takes_key: false,
         statuses: &[(200, "The evidence file. Save its bytes unchanged.")],
@@ -251,6 +263,9 @@ struct EvidenceQuery {
     /// require. By default the file has the cosignatures that exist.
     #[schemars(range(min = 1, max = "MAX_WAIT_S"))]
     wait_for_witness: Option<u32>,
+    /// Whether the file also proves the prompts, responses and reasons, up to 32 MiB. Whoever has it
+    /// can read them, and no erasure reaches it. The ledger records the export.
+    contents: Option<bool>,
 }
 
 /// An evidence file, as `ledger/FORMAT.md` specifies it.
@@ -261,16 +276,26 @@ struct Evidence {
     file: String,
     #[serde(skip)]
     gaps: Vec<Gap>,
+    #[serde(skip)]
+    warnings: Vec<String>,
 }
 
 impl ResponseBody for Evidence {
     fn headers(&self) -> HeaderMap {
-        let name = HeaderName::from_static("x-candor-not-covered");
-        let values = self
-            .gaps
+        let gaps = self.gaps.iter();
+        let gaps = gaps.map(|gap| ("x-candor-not-covered", gap.to_string()));
+        let warnings = self
+            .warnings
             .iter()
-            .filter_map(|gap| HeaderValue::try_from(gap.to_string()).ok());
-        values.map(|value| (name.clone(), value)).collect()
+            .map(|text| ("x-candor-warning", text.clone()));
+
+        let mut headers = HeaderMap::new();
+        for (name, text) in gaps.chain(warnings) {
+            if let Ok(value) = HeaderValue::try_from(text) {
+                headers.append(HeaderName::from_static(name), value);
+            }
+        }
+        headers
     }
 
     fn into_json(self) -> String {
@@ -301,18 +326,65 @@ async fn get_evidence(call: ApiCall, query: EvidenceQuery) -> Result<Evidence, P
 
     let trails = client.trails_to_export(&subject).await;
     let (first, further) = trails.map_err(|error| unknown_case(&subject, error))?;
-    let mut set = EvidenceSet::from(client.prove_trail(first, false, Some(&options)).await?);
+    let with_contents = query.contents == Some(true);
+    let mut _memory = None;
+    if with_contents {
+        _memory = Some(reserve_for_export(&call, further.iter().chain([&first]))?);
+    }
+
+    let prove = |trail| client.prove_trail(trail, with_contents, Some(&options));
+    let mut set = EvidenceSet::from(prove(first).await?);
     for trail in further {
-        set.push(client.prove_trail(trail, false, Some(&options)).await?);
+        set.push(prove(trail).await?);
+    }
+
+    let mut warnings = Vec::from_iter(set.files().find_map(credentials::warning_for_evidence));
+    if with_contents {
+        warnings.extend(set.files().flat_map(outputs_in_cache).take(MAX_WARNINGS));
     }
     Ok(Evidence {
         file: set.render(),
         gaps,
+        warnings,
     })
 }
 
+/// Takes the memory for exporting the contents of these cases from the budget that requests share.
+fn reserve_for_export<'t>(
+    call: &ApiCall,
+    trails: impl Iterator<Item = &'t AuditTrail>,
+) -> Result<OwnedSemaphorePermit, Problem> {
+    let mut len = 0;
+    for event in trails.flat_map(|trail| &trail.entries) {
+        if let Body::RecordAdd(record) = &event.entry.body {
+            len += record
+                .content
+                .values()
+                .map(|content| content.len)
+                .sum::<u64>();
+        }
+    }
+    if len > MAX_CONTENTS_BYTES {
+        let detail = format!(
+            "the contents have {len} bytes, over the limit of {MAX_CONTENTS_BYTES}: use `candor \
+             evidence --contents`"
+        );
+        return Err(Problem::new(Code::CaseTooLarge, detail));
+    }
+
+    let cost = usize::try_from(len)
+        .unwrap_or(usize::MAX)
+        .saturating_mul(EXPORT_COST_FACTOR);
+    let permit = call.gateway.parsing.take(cost, cost);
+    permit.ok_or_else(|| Problem::new(Code::Unavailable, "the gateway's memory is full: try again"))
+}
+
 /// Refuses a large case before it is fetched, by the ordinal of its newest record.
-async fn check_size(client: &Client, subject: &Subject, set: &CaseSet) -> Result<(), Problem> {
+pub(super) async fn check_size(
+    client: &Client,
+    subject: &Subject,
+    set: &CaseSet,
+) -> Result<(), Problem> {
     let mut subjects: Vec<_> = set.members().iter().map(CaseMember::subject).collect();
     if !matches!(subject, Subject::Decision(_)) {
         subjects.push(subject.clone());

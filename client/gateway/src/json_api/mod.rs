@@ -1,4 +1,4 @@
-//! The JSON API under `/candor/v1`: records, cases, contents, evidence, holds and erasures.
+//! The JSON API under `/candor/v1`: records, cases, contents, evidence, retractions, holds and erasures.
 //!
 //! One table of operations gives both the routes and the `OpenAPI` description. A request reaches
 //! the cluster with the caller's own token, except for the records that go through the journal.
@@ -34,6 +34,7 @@ mod operation;
 mod problem;
 mod rates;
 mod record;
+mod retract;
 mod text;
 mod write;
 
@@ -43,13 +44,14 @@ const PREFIX: &str = "/candor/v1";
 /// Says that the backup of a ledger's directory lacks an erasure, a hold or a revocation.
 const BACKUP_HEADER: &str = "x-candor-backup";
 
-fn operations() -> [ApiOperation; 8] {
+fn operations() -> [ApiOperation; 9] {
     [
         add::operation(),
         find::operation(),
         case::read_content_operation(),
         case::show_operation(),
         case::evidence_operation(),
+        retract::operation(),
         erase::hold_operation(),
         erase::case_operation(),
         erase::person_operation(),

@@ -112,9 +112,9 @@ mod tests {
         let prose = r"Dear Ms M\u00fcller, your loan was declined. ".repeat(1_000);
         assert!(of_json(prose.as_bytes()) < 2 * prose.len());
 
-        // One resource with one scope, which has a hundred empty spans.
+        // One resource with one scope, which has a hundred empty spans. Its tag reads as a new line.
         let spans = [0x12, 0].repeat(100);
         let export = [&[0x0a, 0xcb, 0x01, 0x12, 0xc8, 0x01][..], &spans].concat();
-        assert_eq!(of_otlp(&export), 102 * ITEM_BYTES);
+        assert_eq!(of_otlp(&export), 102 * ITEM_BYTES + VALUE_BYTES);
     }
 }

@@ -34,6 +34,7 @@ from candor._requests import (
     semantic_fields,
 )
 from candor._verify import Text, Verdict, verify
+from candor._words import PhraseHit, PhraseSearch
 from candor.errors import (
     CandorError,
     CandorWarning,
@@ -78,6 +79,8 @@ __all__ = [
     "NotRecorded",
     "OutcomeUnknown",
     "PastResult",
+    "PhraseHit",
+    "PhraseSearch",
     "Record",
     "Recorded",
     "RecordedModel",

@@ -35,7 +35,9 @@ from candor._requests import (
 )
 from candor._rows import all_recorded, to_records
 from candor._values import invalid, to_identifier
+from candor._verify import Text
 from candor._warnings import warn
+from candor._words import PhraseSearch, to_phrase_search, to_texts
 from candor.errors import CandorError
 
 _Self = TypeVar("_Self", bound="AsyncClient")
@@ -141,15 +143,32 @@ class Client(Cache):
         whole day in UTC, and a `timedelta` means that long ago. Check `Recorded.retracted`.
         `decision` also takes the ID of a gateway's session or response, and finds its case.
         """
-        version = to_version(model_version)
-        filters = [*_to_identifiers(decision, trace_id, person), model, version, actor, kind]
-        filters += [to_bound(since, "since"), to_bound(until, "until")]
+        filters = _to_filters(
+            decision, trace_id, person, model, model_version, actor, kind, since, until
+        )
         if self._is_local:
             self._connection.read_barrier()
         page = cast("SearchPage | None", self._connection.find(filters, None, lost_keys))
         while page is not None:
             yield from page.entries
             page = cast("SearchPage | None", self._connection.find(filters, page, lost_keys))
+
+    def find_phrase(self, phrase: str, *, limit: int = 20, **filters: Any) -> PhraseSearch:
+        """Searches prompts, responses and other contents, until `limit` cases have the phrase.
+
+        `filters` are those of `find`. The ledger records the search, but not the phrase.
+        """
+        call = self._connection.find_phrase(phrase, _to_filters(**filters), _to_limit(limit))
+        return to_phrase_search(call)
+
+    def transcript(self, decision: Identifier) -> list[Text]:
+        """Returns a case's conversation, message by message, and then its other contents.
+
+        It covers the same cases as `evidence`. The ledger records the view.
+        """
+        if self._is_local:
+            self._connection.read_barrier()
+        return to_texts(self._connection.transcript(_to_required(decision, "decision")))
 
     def receipt(self, seq: int) -> Recorded:
         """Returns the entry at `seq` with its verified proof, and waits until it is sealed."""
@@ -465,9 +484,9 @@ class AsyncClient(AsyncCache):
         lost_keys: Sequence[str] = (),
     ) -> AsyncIterator[Recorded]:
         """See `Client.find`."""
-        version = to_version(model_version)
-        filters = [*_to_identifiers(decision, trace_id, person), model, version, actor, kind]
-        filters += [to_bound(since, "since"), to_bound(until, "until")]
+        filters = _to_filters(
+            decision, trace_id, person, model, model_version, actor, kind, since, until
+        )
         if self._is_local:
             await self._connection.read_barrier()
         page = cast("SearchPage | None", await self._connection.find(filters, None, lost_keys))
@@ -475,6 +494,17 @@ class AsyncClient(AsyncCache):
             for entry in page.entries:
                 yield entry
             page = cast("SearchPage | None", await self._connection.find(filters, page, lost_keys))
+
+    async def find_phrase(self, phrase: str, *, limit: int = 20, **filters: Any) -> PhraseSearch:
+        """See `Client.find_phrase`."""
+        call = self._connection.find_phrase(phrase, _to_filters(**filters), _to_limit(limit))
+        return to_phrase_search(await call)
+
+    async def transcript(self, decision: Identifier) -> list[Text]:
+        """See `Client.transcript`."""
+        if self._is_local:
+            await self._connection.read_barrier()
+        return to_texts(await self._connection.transcript(_to_required(decision, "decision")))
 
     async def receipt(self, seq: int) -> Recorded:
         """See `Client.receipt`."""
@@ -685,6 +715,28 @@ def _to_required(value: Identifier, name: str) -> str:
     if converted is None:
         raise invalid(name, "is a missing value")
     return converted
+
+
+def _to_limit(limit: int) -> int:
+    if limit < 1:
+        raise invalid("limit", "must be at least 1")
+    return limit
+
+
+def _to_filters(
+    decision: Identifier | None = None,
+    trace_id: Identifier | None = None,
+    person: Identifier | None = None,
+    model: str | None = None,
+    model_version: str | int | None = None,
+    actor: str | None = None,
+    kind: str | None = None,
+    since: TimeBound | None = None,
+    until: TimeBound | None = None,
+) -> list[str | None]:
+    version = to_version(model_version)
+    filters = [*_to_identifiers(decision, trace_id, person), model, version, actor, kind]
+    return [*filters, to_bound(since, "since"), to_bound(until, "until")]
 
 
 def _to_identifiers(*values: Identifier | None) -> list[str | None]:
