@@ -1,12 +1,22 @@
 //! The Candor SDK: caches inference results, records AI decisions, and verifies every response from
 //! the cluster.
 //!
-//! ```no_run
-//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! ```
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! use std::time::Duration;
 //! use candor_client::{Client, FieldsWithParameters, HARDWARE_UNDISCLOSED};
 //!
 //! # async fn ask_the_model(_: &str) -> std::io::Result<String> { Ok("Paris".to_owned()) }
+//! # use candor_test_support::mock;
+//! # let cluster = mock::MockCluster::new(&mock::Keys::new("example")).shared();
+//! # mock::lock(&cluster).now = candor_client::Environment::real().now();
+//! # let endpoint = mock::serve(&cluster).await;
+//! # let folder = tempfile::tempdir()?;
+//! # std::env::set_current_dir(&folder)?;
+//! # std::fs::write("policy", mock::client(&[&cluster], &[endpoint.clone()]).policy().to_text())?;
+//! # let config = format!("endpoints = ['{endpoint}']\ntenant = '{}'\npolicy_file = 'policy'", mock::TENANT);
+//! # std::fs::write("client.toml", config)?;
 //! let client = Client::from_config("client.toml".as_ref())?;
 //! // The request body. Every field counts: a different `max_tokens` is a different cache entry.
 //! let request = r#"{"model": "gpt-4o-mini", "max_tokens": 20, "temperature": 0,
@@ -15,6 +25,7 @@
 //! let output: String = client
 //!     .get_or_compute(&fields, Duration::from_secs(3600), || ask_the_model(request))
 //!     .await?;
+//! assert_eq!(output, "Paris");
 //! # Ok(())
 //! # }
 //! ```
@@ -104,7 +115,7 @@ pub use audit::AttestSigner;
 #[doc(hidden)]
 pub use cache::compute::{Begun, Computation};
 #[doc(hidden)]
-pub use cache::export::unproved_outputs;
+pub use cache::export::{outputs_in_cache, unproved_outputs};
 #[doc(hidden)]
 pub use cache::flight::{Flight, Flights};
 pub use cache::models::Retirement;

@@ -1,5 +1,24 @@
 //! The rules of a Candor ledger, its full audit, and signing.
 //!
+//! ```
+//! use candor_ledger::policy::Policy;
+//! use candor_ledger::replay::Replay;
+//! use candor_ledger::verify::Outcome;
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! // A ledger that has just been created. In a longer one, a checkpoint follows each seal.
+//! let policy = Policy::parse(include_str!("../sample/policy"))?;
+//! let mut replay = Replay::new(&policy);
+//! for line in include_str!("../sample/entries.jsonl").lines() {
+//!     assert!(replay.push_entry(line.as_bytes(), &mut |_, _, _| {}));
+//! }
+//! replay.push_checkpoint("checkpoint", include_bytes!("../sample/checkpoint"));
+//!
+//! assert_eq!(replay.finish().outcome, Outcome::Proved);
+//! # Ok(())
+//! # }
+//! ```
+//!
 //! Receipts, evidence files and exports are verified by the trusted core, `candor-verify`. This crate
 //! re-exports its modules and adds what nodes and a full audit need:
 //!

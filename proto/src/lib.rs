@@ -1,5 +1,24 @@
 //! Candor's wire types and transport, for client-to-node and node-to-node calls.
 //!
+//! ```
+//! use candor_proto::{ErrorCode, cache_v1};
+//!
+//! // The request that `cache_v1`'s generated client sends to look a result up.
+//! let request = cache_v1::GetRequest {
+//!     item: Some(cache_v1::GetItem {
+//!         request_id: "01928c5e-7a40-7c3e-9d2b-5f1e8a6b4c70".to_owned(),
+//!         fingerprint: format!("sha3-256:{}", "ab".repeat(32)),
+//!         ..Default::default()
+//!     }),
+//!     ..Default::default()
+//! };
+//! assert_eq!(request.known_size, 0);
+//!
+//! // A failed call names one of these codes, which says whether to try again.
+//! let code = ErrorCode::parse("LEGAL_HOLD");
+//! assert_eq!(code.map(ErrorCode::is_retriable), Some(false));
+//! ```
+//!
 //! The messages and services are defined and documented in the `.proto` files under `proto/candor`.
 //! `cargo codegen` generates `src/generated` from them, and the result is checked in. [`ErrorCode`]
 //! completes the contract: it lists the stable reasons in error statuses.

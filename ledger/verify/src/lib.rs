@@ -1,5 +1,28 @@
 //! The trusted core of Candor: verifies receipts, evidence files and exports with public keys alone.
 //!
+//! ```
+//! use candor_verify::anchoring::AuditOptions;
+//! use candor_verify::evidence::EvidenceFile;
+//! use candor_verify::policy::Policy;
+//! use candor_verify::verify::{ExpectedEvidence, Outcome, verify_evidence_with_contents};
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! // The policy is your own copy. The file came from `candor evidence loan-17 --contents`.
+//! let policy = Policy::parse(include_str!("../sample/policy"))?;
+//! let file = EvidenceFile::parse(include_bytes!("../sample/loan-17.json"))?;
+//! let expected = ExpectedEvidence {
+//!     subject: Some("decision:loan-17".to_owned()),
+//!     ..ExpectedEvidence::default()
+//! };
+//!
+//! let (report, _, contents) =
+//!     verify_evidence_with_contents(&file, &policy, &expected, &AuditOptions::default());
+//! assert_eq!(report.outcome, Outcome::Proved);
+//! assert!(contents.iter().any(|(.., content)| *content.to_bytes() == *b"income too low"));
+//! # Ok(())
+//! # }
+//! ```
+//!
 //! **What it proves:** that entries are the ones that the log committed to, each at its position, and
 //! that none was changed, removed or reordered since; and that the prompts and responses in a file
 //! are the [`contents`] of those entries. No node is contacted, and no claim in a file is taken on trust.

@@ -95,30 +95,7 @@ pub fn verify_evidence_file(
 }
 
 /// Like [`verify_evidence_file`], and returns the contents that the file proves. There are none
-/// unless the outcome is [`Outcome::Proved`].
-///
-/// ```no_run
-/// use candor_verify::anchoring::AuditOptions;
-/// use candor_verify::evidence::EvidenceFile;
-/// use candor_verify::policy::Policy;
-/// use candor_verify::verify::{ExpectedEvidence, Outcome, verify_evidence_with_contents};
-///
-/// # fn check(bytes: &[u8], policy: &Policy) -> Result<(), Box<dyn std::error::Error>> {
-/// let file = EvidenceFile::parse(bytes)?;
-/// let expected = ExpectedEvidence {
-///     subject: Some("decision:chat-17".to_owned()),
-///     ..ExpectedEvidence::default()
-/// };
-/// let (report, _, contents) =
-///     verify_evidence_with_contents(&file, policy, &expected, &AuditOptions::default());
-///
-/// assert_eq!(report.outcome, Outcome::Proved);
-/// for (entry, role, content) in contents.iter() {
-///     println!("{entry} {role:?}: {:?}", String::from_utf8_lossy(&content.to_bytes()));
-/// }
-/// # Ok(())
-/// # }
-/// ```
+/// unless the outcome is [`Outcome::Proved`]. The [crate's example](crate) uses it.
 pub fn verify_evidence_with_contents(
     file: &EvidenceFile,
     policy: &Policy,
