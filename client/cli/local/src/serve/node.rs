@@ -14,6 +14,7 @@ use candor_ledger::entry::ClusterId;
 use candor_ledger::rules::RULES_NEWEST;
 use candor_ledger::signature::SigningKeys;
 use candor_macros::compiled_once;
+use candor_node::commit::consensus::StartError;
 use candor_node::data::store::StoreError;
 use candor_node::data::wal::WalError;
 use candor_node::env::gate::WriteGate;
@@ -106,6 +107,12 @@ fn explain(error: ProcessError) -> anyhow::Error {
         }
         ProcessError::Node(
             NodeError::Apply(_)
+            | NodeError::Consensus(
+                StartError::LogBehind { .. }
+                | StartError::LogDiffers { .. }
+                | StartError::LogPurged { .. }
+                | StartError::Membership(_),
+            )
             | NodeError::Genesis(_)
             | NodeError::Identity(_)
             | NodeError::State(_),
