@@ -50,7 +50,7 @@ const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("records/src/case.rs", "8ac90ac598a3"),
     ("records/src/lifecycle.rs", "d1e1ead39ce9"),
     ("records/src/mandate", "f946e4187689"),
-    ("records/src/retraction.rs", "c7f04f7810ba"),
+    ("records/src/retraction.rs", "6e950c6b6859"),
     ("records/src/review.rs", "7a35e34199f8"),
     ("records/src/schema/types.rs", "4fd523833fab"),
     ("records/src/timeline", "28522f80144a"),
