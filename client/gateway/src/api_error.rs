@@ -66,7 +66,7 @@ error_codes! {
     /// It is never forwarded.
     OwnPath = "own_path", NOT_FOUND,
         "Give the sender the gateway's address without a route or `/v1`.";
-    /// The request body exceeds `max_body_bytes`, before or after decompression.
+    /// The request body exceeds `max_body_bytes`, before or after decompression, or has too many values to parse.
     RequestTooLarge = "request_too_large", PAYLOAD_TOO_LARGE,
         "Send smaller requests, or raise the limit.";
     /// A body that the gateway must read has an unknown `Content-Encoding`, or several.

@@ -37,7 +37,7 @@ pub struct Settings {
     /// The cluster's `client.toml`. Defaults to `$CANDOR_CONFIG`, then `.candor-dev/client.toml`.
     pub client: Option<PathBuf>,
     /// The maximum size of a request body, in bytes. Parsing one may take eight times this, and at
-    /// least 256 MiB, which is about 380,000 small JSON objects.
+    /// least 256 MiB.
     #[serde(default = "max_body_bytes", alias = "body_bytes")]
     pub max_body_bytes: usize,
     /// The maximum total size of a request's headers, in bytes.

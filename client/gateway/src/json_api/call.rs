@@ -66,7 +66,7 @@ impl ApiCall {
             return Err(Problem::new(Code::TooLarge, detail));
         }
 
-        let body = reserve_for_parsing(&gateway, Api::Other, body, parse_cost::of_json)?;
+        let body = reserve_for_parsing(&gateway, Api::Other, body, parse_cost::of_records)?;
         let turn = rates.admit(&caller)?;
 
         let path = RawPathParams::from_request_parts(&mut parts, &()).await;

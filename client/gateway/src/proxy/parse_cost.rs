@@ -21,6 +21,9 @@ const ITEM_DEPTH: usize = 2;
 /// The library decodes no deeper.
 const DEPTH_MAX: usize = 100;
 
+/// The copies of a record's fields that exist while it is checked and written.
+const RECORD_COPIES: usize = 4;
+
 /// Returns the cost of JSON, or of lines of it.
 pub(crate) fn of_json(body: &[u8]) -> usize {
     let mut cost = 0;
@@ -39,7 +42,24 @@ pub(crate) fn of_json(body: &[u8]) -> usize {
 
 /// Returns the cost of shipped lines, each of which is parsed twice and then becomes a record.
 pub(crate) fn of_lines(body: &[u8]) -> usize {
-    of_json(body).saturating_mul(4)
+    of_json(body).saturating_mul(RECORD_COPIES)
+}
+
+/// Returns the cost of a request to the JSON API, whose fields become records. Strings count only
+/// once, so that a large CSV file among the contents passes.
+pub(crate) fn of_records(body: &[u8]) -> usize {
+    let mut structure = 0;
+    let mut is_in_string = false;
+    let mut bytes = body.iter();
+    while let Some(&byte) = bytes.next() {
+        match byte {
+            b'"' => is_in_string = !is_in_string,
+            b'\\' => _ = bytes.next(),
+            _ if is_in_string => {}
+            _ => structure += of_character(byte),
+        }
+    }
+    of_json(body) + structure * (RECORD_COPIES - 1)
 }
 
 /// Returns the cost of an OTLP export in protobuf.
@@ -111,6 +131,10 @@ mod tests {
 
         let prose = r"Dear Ms M\u00fcller, your loan was declined. ".repeat(1_000);
         assert!(of_json(prose.as_bytes()) < 2 * prose.len());
+
+        assert_eq!(of_records(objects.as_bytes()), 4 * 704_000);
+        let quoted = serde_json::json!([objects]).to_string();
+        assert_eq!(of_records(quoted.as_bytes()), 704_000 + 4 * ARRAY_BYTES);
 
         // One resource with one scope, which has a hundred empty spans. Its tag reads as a new line.
         let spans = [0x12, 0].repeat(100);
