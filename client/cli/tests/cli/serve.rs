@@ -361,6 +361,13 @@ async fn a_replaced_directory_stops_at_the_first_change_in_its_successor_until_i
         folder,
         "erase first --reason gdpr-17 --approver dpo --yes --config new",
     );
+
+    // The old machine boots before its network is up.
+    rename("backup", "away");
+    let (mut server, _) = serve(folder, &[]).await;
+    rename("away", "backup");
+    wait_until(|| !is_served(&folder.join("ledger"))).await;
+    assert!(!server.0.wait().unwrap().success());
     assert!(fail(folder, "record add fork --field model=m").contains("candor backup choose"));
     for directory in ["ledger", "new"] {
         assert!(fail(folder, &format!("{doctor} {directory}")).contains("candor backup choose"));

@@ -23,8 +23,10 @@ use super::fence::{self, Fence};
 use super::node::Node;
 use super::{backup_location, keys, layout, warn};
 
-/// A write waits this long for the backup, well within a client's timeout.
-const COMPARE_TIMEOUT: Duration = Duration::from_secs(4);
+/// A write waits this long for a backup that does not respond at all.
+const REACH_TIMEOUT: Duration = Duration::from_secs(4);
+/// And this long for a slow one, which is still within a client's timeout.
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(12);
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// A shorter run learns of a failing backup when it closes the ledger.
 const LONG_RUN: Duration = Duration::from_secs(30);
@@ -52,11 +54,8 @@ pub(super) async fn decide(node: &Node) -> anyhow::Result<()> {
     if !node.gate.is_open() {
         // A backup that cannot be reached is reported when it cannot be written either.
         let mut fence = Fence::default();
-        let (ahead, _) = tokio::join!(
-            timeout(COMPARE_TIMEOUT, backup_ahead(node)),
-            timeout(COMPARE_TIMEOUT, fence.poll(node))
-        );
-        if let Ok(Ok(Some(location))) = ahead {
+        let (ahead, _) = tokio::join!(ask_backup(backup_ahead(node)), ask_backup(fence.poll(node)));
+        if let Some(Some(location)) = ahead {
             file::replace(Path::new(layout::BEHIND), location)?;
         }
     }
@@ -91,6 +90,37 @@ pub(super) async fn decide(node: &Node) -> anyhow::Result<()> {
     }
     file::replace(Path::new(layout::UNFINISHED), "")?;
     node.gate.open();
+    Ok(())
+}
+
+/// Returns the answer, unless the backup fails or takes too long.
+///
+/// Finding a successor takes dozens of requests, each of which a distant bucket answers slowly. So
+/// only a backup that ignores a single small request is given up early.
+async fn ask_backup<T>(question: impl Future<Output = anyhow::Result<T>>) -> Option<T> {
+    let unreachable = async {
+        // The usual question is answered by then, and a bucket charges for each request.
+        let delay = REACH_TIMEOUT / 4;
+        sleep(delay).await;
+
+        let reached = timeout(REACH_TIMEOUT.saturating_sub(delay), reach_backup()).await;
+        if matches!(reached, Ok(Ok(()))) {
+            std::future::pending::<()>().await;
+        }
+    };
+    tokio::select! {
+        answer = timeout(COMPARE_TIMEOUT, question) => answer.ok()?.ok(),
+        () = unreachable => None,
+    }
+}
+
+#[compiled_once]
+async fn reach_backup() -> anyhow::Result<()> {
+    if let Some(location) = backup_location(Path::new("."))? {
+        let root = Location::open(&location, None, false)?;
+        // That no such file exists is a response too.
+        root.storage().read("probe").await?;
+    }
     Ok(())
 }
 
@@ -201,6 +231,8 @@ async fn watch(node: &Node, mode: Mode) -> String {
     let mut clock = ClockWatch::default();
     let mut fence = Fence::default();
     let mut had_rival = false;
+    // A machine that boots or wakes often runs for a while before it reaches its backup.
+    let mut may_be_replaced = true;
     let started = Instant::now();
     let mut was_ahead = false;
     let mut was_failing = false;
@@ -209,12 +241,13 @@ async fn watch(node: &Node, mode: Mode) -> String {
 
         let checked_at = SystemTime::now();
         let was_paused = node.gate.was_paused();
+        may_be_replaced |= was_paused;
         if node.gate.is_open()
             && (was_paused || fence.is_due())
-            && let Ok(Ok(rival)) = timeout(COMPARE_TIMEOUT, fence.poll(node)).await
+            && let Some(rival) = ask_backup(fence.poll(node)).await
         {
             // A successor that appears meanwhile may be somebody's mistake, and stops no application.
-            if (was_paused || rival == Some(Rival::Chosen))
+            if (may_be_replaced || rival == Some(Rival::Chosen))
                 && let Some(message) = fence::refusal()
             {
                 node.gate.refuse(message.clone());
@@ -224,6 +257,7 @@ async fn watch(node: &Node, mode: Mode) -> String {
                 warn(&message);
             }
             had_rival = rival.is_some();
+            may_be_replaced = false;
         }
         node.gate.set_checked(Some(checked_at));
 
