@@ -78,10 +78,12 @@ async fn reach(own: &Branch, manifest: &Manifest, other: &Branch) -> anyhow::Res
             bail!("{problem}");
         }
 
-        remove_values(other, &deletions.erased).await?;
+        // A lock that keeps an erased value must not keep the expired entries too.
+        let values_removed = remove_values(other, &deletions.erased).await;
         if deletions.has_expiry {
             remove_expired(own, manifest, other).await?;
         }
+        values_removed?;
     }
     storage
         .write(&progress, manifest.size.to_string().into())
