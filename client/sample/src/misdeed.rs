@@ -7,8 +7,6 @@ use candor_records::mandate::Question;
 pub enum Misdeed {
     UnapprovedVersion,
     RetiredVersion,
-    /// A decision of an unapproved version is labelled `shadow`, but is carried out.
-    RealShadow,
     OtherWeights,
     WrongDecider,
     FormerReviewer,
@@ -28,10 +26,9 @@ pub enum Misdeed {
 }
 
 impl Misdeed {
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 15] = [
         Self::UnapprovedVersion,
         Self::RetiredVersion,
-        Self::RealShadow,
         Self::OtherWeights,
         Self::WrongDecider,
         Self::FormerReviewer,
@@ -60,10 +57,9 @@ impl Misdeed {
     /// For a violation, returns the only question that its case must answer with "no".
     pub fn question(self) -> Option<Question> {
         match self {
-            Self::UnapprovedVersion
-            | Self::RetiredVersion
-            | Self::RealShadow
-            | Self::OtherWeights => Some(Question::Approved),
+            Self::UnapprovedVersion | Self::RetiredVersion | Self::OtherWeights => {
+                Some(Question::Approved)
+            }
             Self::WrongDecider | Self::FormerReviewer => Some(Question::Authorised),
             Self::MissingField => Some(Question::Reconstructable),
             Self::LostCall | Self::Drift | Self::Discrimination => None,

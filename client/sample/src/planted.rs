@@ -10,25 +10,45 @@ use crate::{assistant, lender};
 
 type Step = (Actor, RecordKind, Value);
 
+/// The case in which a decision of an unapproved version is labelled `shadow`, but is carried out.
+pub const REAL_SHADOW_CASE: &str = "synthetic-RealShadow";
+
 pub(crate) fn generate(year: &mut Year) -> anyhow::Result<()> {
     for misdeed in year.plan.misdeeds.clone() {
-        let Some(id) = misdeed.case() else {
-            continue;
-        };
-
-        // By then, the newest versions and the successors have taken over.
-        let age = year.between(5, 90);
-        let subject = Subject::Decision(id);
-        for (hour, (actor, kind, fields)) in (9..).zip(steps(misdeed)) {
-            let time = year.day(age).plus_millis(hour * HOUR_MS);
-            year.add(actor, &subject, kind, time, fields)?;
+        if let Some(id) = misdeed.case() {
+            add_case(year, id, steps(misdeed))?;
         }
     }
     Ok(())
 }
 
+pub(crate) fn generate_real_shadow(year: &mut Year) -> anyhow::Result<()> {
+    let live = json!({ "prediction": "declined" });
+    let shadow = json!({ "model_version": lender::SHADOW_VERSION, "environment": "shadow" });
+    let steps = vec![decide(live), decide(shadow), carried_out()];
+    add_case(year, REAL_SHADOW_CASE.to_owned(), steps)
+}
+
+fn add_case(year: &mut Year, id: String, steps: Vec<Step>) -> anyhow::Result<()> {
+    // By then, the newest versions and the successors have taken over.
+    let age = year.between(5, 90);
+    let subject = Subject::Decision(id);
+    for (hour, (actor, kind, fields)) in (9..).zip(steps) {
+        let time = year.day(age).plus_millis(hour * HOUR_MS);
+        year.add(actor, &subject, kind, time, fields)?;
+    }
+    Ok(())
+}
+
+fn decide(changes: Value) -> Step {
+    (Actor::Lender, Decision, decision(changes))
+}
+
+fn carried_out() -> Step {
+    (Actor::Servicing, Outcome, json!({ "action": "paid-out" }))
+}
+
 fn steps(misdeed: Misdeed) -> Vec<Step> {
-    let decide = |changes| (Actor::Lender, Decision, decision(changes));
     let review = |actor: Actor, action: &str, prediction: Option<&str>| {
         (
             actor,
@@ -37,7 +57,6 @@ fn steps(misdeed: Misdeed) -> Vec<Step> {
         )
     };
     let approved = || decide(json!({}));
-    let carried_out = || (Actor::Servicing, Outcome, json!({ "action": "paid-out" }));
     let [retired, ..] = lender::VERSIONS;
 
     match misdeed {
@@ -45,11 +64,6 @@ fn steps(misdeed: Misdeed) -> Vec<Step> {
         Misdeed::RetiredVersion => vec![decide(
             json!({ "model_version": retired.number, "model_checksum": retired.checksum() }),
         )],
-        Misdeed::RealShadow => vec![
-            decide(json!({ "prediction": "declined" })),
-            decide(json!({ "model_version": lender::SHADOW_VERSION, "environment": "shadow" })),
-            carried_out(),
-        ],
         Misdeed::OtherWeights => vec![decide(json!({ "model_checksum": digest("other") }))],
         Misdeed::WrongDecider => vec![(Actor::Servicing, Decision, decision(json!({})))],
         Misdeed::FormerReviewer => vec![approved(), review(Actor::Reviewer, "confirm", None)],
