@@ -11,6 +11,7 @@ use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::access_v1 as wire;
 use candor_proto::access_v1::access_service_client::AccessServiceClient;
+use candor_proto::access_v1::token_service_client::TokenServiceClient;
 use candor_proto::unary::UnaryChannel;
 use tonic::{Request, Response, Status};
 use zeroize::Zeroizing;
@@ -25,6 +26,7 @@ use crate::transport::endpoint::{NodeChannel, bearer};
 pub use candor_proto::access_v1 as messages;
 
 type AccessClient = AccessServiceClient<UnaryChannel>;
+type TokenClient = TokenServiceClient<UnaryChannel>;
 
 /// Returns the hash by which the nodes know a token. The token's ID is the start of it, in hex.
 #[doc(hidden)]
@@ -244,8 +246,10 @@ impl Admin<'_> {
             rights: rights.to_vec(),
         };
         let send =
-            |mut node: AccessClient, request| async move { node.set_token_rights(request).await };
-        self.call(request, send).await.map(drop)
+            |mut node: TokenClient, request| async move { node.set_token_rights(request).await };
+        self.call_on(NodeChannel::tokens, request, send)
+            .await
+            .map(drop)
     }
 
     /// Revokes tokens for good.
@@ -327,8 +331,22 @@ impl Admin<'_> {
         R: Send,
         F: Future<Output = Result<Response<R>, Status>> + Send,
     {
+        self.call_on(NodeChannel::access, message, send).await
+    }
+
+    async fn call_on<S, M, R, F>(
+        &self,
+        service: fn(&NodeChannel) -> S,
+        message: M,
+        send: impl Fn(S, Request<M>) -> F + Sync,
+    ) -> Result<R, Error>
+    where
+        M: Clone + Sync,
+        R: Send,
+        F: Future<Output = Result<Response<R>, Status>> + Send,
+    {
         let attempt =
-            |channel: NodeChannel, _| send(channel.access(), channel.request(message.clone()));
+            |channel: NodeChannel, _| send(service(&channel), channel.request(message.clone()));
         let accept = |_, _, response| async move { Ok(response) };
         let mut result = self.0.inner.read(None, attempt, accept).await;
 

@@ -120,6 +120,7 @@ mod tests {
             services,
             [
                 "candor.access.v1.AccessService",
+                "candor.access.v1.TokenService",
                 "candor.audit.v1.AuditService",
                 "candor.audit.v1.BackupService",
                 "candor.cache.v1.CacheService",

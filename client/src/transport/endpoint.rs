@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use candor_proto::access_v1::access_service_client::AccessServiceClient;
+use candor_proto::access_v1::token_service_client::TokenServiceClient;
 use candor_proto::audit_v1::audit_service_client::AuditServiceClient;
 use candor_proto::audit_v1::backup_service_client::BackupServiceClient;
 use candor_proto::cache_v1::cache_service_client::CacheServiceClient;
@@ -266,6 +267,10 @@ impl NodeChannel {
     pub(crate) fn audit(&self) -> AuditServiceClient<UnaryChannel> {
         AuditServiceClient::new(UnaryChannel(self.channel.clone()))
             .max_decoding_message_size(RESPONSE_LEN_MAX)
+    }
+
+    pub(crate) fn tokens(&self) -> TokenServiceClient<UnaryChannel> {
+        TokenServiceClient::new(UnaryChannel(self.channel.clone()))
     }
 
     pub(crate) fn access(&self) -> AccessServiceClient<UnaryChannel> {

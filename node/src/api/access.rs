@@ -7,7 +7,7 @@ use super::principal::Right::{
 };
 
 /// Each call with the rights that permit it. Any one of them is sufficient.
-pub const CALLS: [(&str, &[Right]); 61] = [
+pub const CALLS: [(&str, &[Right]); 60] = [
     ("/candor.cache.v1.CacheService/get", &[Read]),
     ("/candor.cache.v1.CacheService/batch_get", &[Read]),
     ("/candor.cache.v1.CacheService/get_as_of", &[Audit]),
@@ -124,7 +124,6 @@ pub const CALLS: [(&str, &[Right]); 61] = [
         &[Operate, Admin, Audit, Entries],
     ),
     ("/candor.access.v1.AccessService/expire_token", &[Admin]),
-    ("/candor.access.v1.AccessService/set_token_rights", &[Admin]),
     ("/candor.access.v1.AccessService/revoke_tokens", &[Admin]),
     ("/candor.access.v1.AccessService/create_tenant", &[Admin]),
     (
@@ -171,6 +170,7 @@ const LATER_CALLS: &[(&str, &[Right])] = &[
     ("/candor.record.v1.IssueService/find_head", SEARCH),
     ("/candor.record.v1.ReadService/batch_read", &[Read, Audit]),
     ("/candor.record.v1.ReadService/search", SEARCH),
+    ("/candor.access.v1.TokenService/set_token_rights", &[Admin]),
 ];
 
 /// `audit-all` shows every entry anyway, and without a search its holder would have to read them all.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use candor_proto::access_v1::access_service_server::AccessServiceServer;
+use candor_proto::access_v1::token_service_server::TokenServiceServer;
 use candor_proto::audit_v1::audit_service_server::AuditServiceServer;
 use candor_proto::audit_v1::backup_service_server::BackupServiceServer;
 use candor_proto::cache_v1::cache_service_server::CacheServiceServer;
@@ -88,6 +89,7 @@ fn client_services<E: Env>(api: &Arc<Api<E>>) -> Router {
             SearchServiceServer::new(Service(Arc::clone(api))).max_encoding_message_size(limit),
         )
         .add_service(AccessServiceServer::new(Service(Arc::clone(api))))
+        .add_service(TokenServiceServer::new(Service(Arc::clone(api))))
         .add_service(BackupServiceServer::new(Service(Arc::clone(api))))
         .add_service(ErasureServiceServer::new(Service(Arc::clone(api))))
         .add_service(GatewayServiceServer::new(Service(Arc::clone(api))))
@@ -244,6 +246,7 @@ async fn report_health<E: Env>(api: Arc<Api<E>>, reporter: tonic_health::server:
                 // In the health protocol, the empty name stands for the whole server.
                 "",
                 "candor.access.v1.AccessService",
+                "candor.access.v1.TokenService",
                 "candor.cache.v1.CacheService",
                 "candor.cache.v1.ResultService",
                 "candor.audit.v1.AuditService",

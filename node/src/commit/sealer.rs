@@ -410,6 +410,10 @@ pub struct Signer {
     keyring: Keyring,
 }
 
+// The released type had both traits. A panic cannot leave the keyring half changed.
+impl std::panic::UnwindSafe for Signer {}
+impl std::panic::RefUnwindSafe for Signer {}
+
 impl Signer {
     /// Starts the thread, which ends when the last handle is dropped.
     pub fn start<E: Env>(env: &E, keys: Arc<SigningKeys>) -> Self {

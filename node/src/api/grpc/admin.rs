@@ -12,6 +12,7 @@ use candor_ledger::rules::RULES_V4;
 use candor_ledger::rules::roles::SIGN_IN_PREFIX;
 use candor_ledger::time::Micros;
 use candor_proto::access_v1::access_service_server::AccessService;
+use candor_proto::access_v1::token_service_server::TokenService;
 use candor_proto::access_v1::{
     CreateTenantRequest, CreateTenantResponse, CreateTokenRequest, CreateTokenResponse,
     ExpireTokenRequest, ExpireTokenResponse, GetCallerRequest, GetCallerResponse, Grant,
@@ -635,10 +636,14 @@ methods! {
     create_token(CreateTokenRequest) -> CreateTokenResponse;
     list_tokens(ListTokensRequest) -> ListTokensResponse;
     expire_token(ExpireTokenRequest) -> ExpireTokenResponse;
-    set_token_rights(SetTokenRightsRequest) -> SetTokenRightsResponse;
     revoke_tokens(RevokeTokensRequest) -> RevokeTokensResponse;
     create_tenant(CreateTenantRequest) -> CreateTenantResponse;
     list_tenants(ListTenantsRequest) -> ListTenantsResponse;
     set_quota(SetQuotaRequest) -> SetQuotaResponse;
     remove_tenant(RemoveTenantRequest) -> RemoveTenantResponse;
+}
+
+methods! {
+    impl TokenService in "candor.access.v1", forwarded by forwarded_token;
+    set_token_rights(SetTokenRightsRequest) -> SetTokenRightsResponse;
 }

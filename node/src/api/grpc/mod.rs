@@ -295,6 +295,9 @@ impl<E: Env> Api<E> {
                 result = Box::pin(self.forwarded_access(method, &call, message.clone())).await;
             }
             if result.is_none() {
+                result = Box::pin(self.forwarded_token(method, &call, message.clone())).await;
+            }
+            if result.is_none() {
                 result = Box::pin(self.forwarded_keys(method, &call, message)).await;
             }
 
