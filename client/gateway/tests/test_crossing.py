@@ -426,7 +426,15 @@ class Neighbours(WithModel):
         chat = customer.turn()
         customer.id = request
         customer.event_review()
-        self.assertEqual(set(WORD.findall(customer.verb_1_evidence())), customer.words)
+        for customer.id in [request, chat]:
+            for verb in [customer.verb_1_evidence, customer.verb_show, customer.verb_report]:
+                self.assertEqual(set(WORD.findall(verb())), customer.words, verb.__name__)
+
+        report = ["report", "--person", customer.person, "--contents", "--out", "person.html"]
+        self.assertIn("under the ID of one of", self.ledger.attempt(*report).stderr)
+        self.ledger.run(*report, "--include", "all")
+        page = (self.ledger.folder / "person.html").read_text()
+        self.assertEqual(set(WORD.findall(page)), customer.words)
 
         client.set_hold(request, approver="legal")
         self.assertEqual(client.erase_decision(chat, **ORDER).status, "incomplete")

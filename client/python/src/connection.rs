@@ -345,7 +345,8 @@ impl Connection {
         self.run(py, async move |client: Client| {
             let subject = client.subject(&subject).await?;
             let trail = client.case_trail(&subject).await?;
-            let others = client.cases_of(&subject).await?.others(&trail.subject);
+            let set = client.cases_of(&subject).await?;
+            let others = client.other_cases(&set, &trail).await?;
             Ok((AuditTrail::from(trail), others))
         })
     }

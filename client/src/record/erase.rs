@@ -308,6 +308,7 @@ impl Client {
         ))
         .await?;
         survey.list_uploads(self).await?;
+        survey.list_reviews(self).await?;
         if may_read_contents {
             survey.add_cases_of_sessions(self).await?;
             Box::pin(survey.add_quotations(self, &notes.listed)).await?;

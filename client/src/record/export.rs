@@ -146,6 +146,9 @@ impl Client {
             }
             trails.push(trail);
         }
+        for case in self.attached_cases(&Vec::from_iter(&trails)).await? {
+            trails.push(self.lifecycle(case.subject()).await?);
+        }
 
         let mut trails = trails.into_iter();
         let first = match trails.next() {

@@ -149,7 +149,8 @@ pub(crate) fn auditlog(args: &AuditlogArgs, output: Output) -> anyhow::Result<Ex
         let client = args.connection.client()?;
         let subject = client.subject(&args.subject).await?;
         let timeline = Timeline::read(&client, &args.connection, &subject, args.as_of).await?;
-        let others = client.cases_of(&subject).await?.others(timeline.subject());
+        let set = client.cases_of(&subject).await?;
+        let others = client.other_cases(&set, timeline.trail()).await?;
         if !others.is_empty() {
             eprintln!(
                 "note: this ID also stands for {}",

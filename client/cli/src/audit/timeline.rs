@@ -90,8 +90,8 @@ impl Timeline {
         })
     }
 
-    pub(crate) fn subject(&self) -> &Subject {
-        &self.trail.subject
+    pub(crate) fn trail(&self) -> &AuditTrail {
+        &self.trail
     }
 
     /// Reads a subject's own lifecycle, without those of the results cached for it.

@@ -181,6 +181,17 @@ impl Arguments {
         for subject in &subjects {
             timelines.extend(self.read_timeline(&client, subject, output).await?);
         }
+
+        // A page has room for one case.
+        if self.html.is_none() {
+            let trails: Vec<_> = timelines
+                .iter()
+                .map(|timeline| &timeline.story.trail)
+                .collect();
+            for case in client.attached_cases(&trails).await? {
+                timelines.extend(self.read_timeline(&client, &case.subject(), output).await?);
+            }
+        }
         Ok((timelines, matches))
     }
 

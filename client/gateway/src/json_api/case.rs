@@ -210,7 +210,7 @@ async fn show(call: ApiCall, query: CaseQuery) -> Result<Case, Problem> {
 
     Ok(Case {
         subject: story.trail.subject.to_string(),
-        other_cases: set.others(&story.trail.subject),
+        other_cases: call.client.other_cases(&set, &story.trail).await?,
         on_hold: story.trail.hold().is_some(),
         summary: CaseSummary::new(&story.case(), &story.approvals()),
         judgement: story.judge(&query.approvers()).to_json(),

@@ -50,6 +50,8 @@ pub enum CandidateReason {
     File,
     /// They are a recording whose transcript the person then sent.
     Recording,
+    /// They are reviews or outcomes under the ID of one of the person's calls.
+    Review,
 }
 
 /// An officer's decision about the candidates of an erasure. The default decides nothing.
@@ -96,6 +98,7 @@ impl Candidate {
             CandidateReason::ListedBefore => "that an earlier erasure of the person listed",
             CandidateReason::File => "with a file that the person's call refers to",
             CandidateReason::Recording => "with a recording whose transcript the person sent",
+            CandidateReason::Review => "under the ID of one of the person's calls",
         };
         match self.readable {
             1 => format!("1 record {reason}"),
@@ -117,6 +120,7 @@ impl CandidateReason {
             Self::ListedBefore => "listed_before",
             Self::File => "file",
             Self::Recording => "recording",
+            Self::Review => "review",
         }
     }
 }

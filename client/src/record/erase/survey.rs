@@ -24,7 +24,7 @@ use super::files::{self, OtherUsers};
 use super::nearby::{self, Sign};
 use crate::client::Client;
 use crate::error::Error;
-use crate::record::cases::CaseSet;
+use crate::record::cases::{CaseSet, attached};
 use crate::record::person::Gap;
 use crate::response::trail::AuditTrail;
 
@@ -151,6 +151,26 @@ impl Survey {
                 let records = Vec::from_iter(Record::of(&upload.entry));
                 let found = Candidate::new(&records, &inventory_of(&trail), CandidateReason::File);
                 self.candidates.extend(found);
+            }
+        }
+        Ok(())
+    }
+
+    /// Lists the reviews under the IDs of the person's calls. An erasure follows them itself.
+    #[compiled_once]
+    pub(super) async fn list_reviews(&mut self, client: &Client) -> Result<(), Error> {
+        let calls: Vec<_> = self.own_calls.iter().filter_map(Record::of).collect();
+        for case in attached::find(client, &calls).await? {
+            if !self.examined.insert(case.clone()) {
+                continue;
+            }
+
+            let trail = client.trail_or_empty(&case).await?;
+            let records = records_of(&trail);
+            if records.iter().all(|record| persons(*record).is_empty()) {
+                let reason = CandidateReason::Review;
+                self.candidates
+                    .extend(Candidate::new(&records, &inventory_of(&trail), reason));
             }
         }
         Ok(())

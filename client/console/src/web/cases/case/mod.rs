@@ -151,7 +151,7 @@ pub(in crate::web) async fn timeline(
         timeline,
         tree,
         review: ReviewForm::new(&judge),
-        other_cases: other_cases(&user.client, &params.id, &trail.subject).await?,
+        other_cases: other_cases(&user.client, &params.id, trail).await?,
         is_held: trail.hold().is_some(),
         shows_contents: params.contents.is_some(),
         has_contents: has_contents(trail),
@@ -163,9 +163,10 @@ pub(in crate::web) async fn timeline(
     Ok(render(&page)?.into_response())
 }
 
-async fn other_cases(client: &Client, id: &str, shown: &Subject) -> anyhow::Result<Vec<String>> {
+async fn other_cases(client: &Client, id: &str, shown: &AuditTrail) -> anyhow::Result<Vec<String>> {
     let subject = candor_records::parse_subject(id).map_err(anyhow::Error::msg)?;
-    Ok(client.cases_of(&subject).await?.others(shown))
+    let set = client.cases_of(&subject).await?;
+    Ok(client.other_cases(&set, shown).await?)
 }
 
 /// Returns whether any content is not erased.
