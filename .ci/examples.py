@@ -16,7 +16,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -158,8 +158,17 @@ def cluster(
         yield
 
 
-def run(examples: list[Example], programs: Path, nodes: int, *flags: str) -> list[str]:
-    """Runs the examples of one page in one shell, and returns the output of each."""
+def run(
+    examples: list[Example],
+    programs: Path,
+    nodes: int,
+    *flags: str,
+    configure: Callable[[Path], None] | None = None,
+) -> list[str]:
+    """Runs the examples of one page in one shell, and returns the output of each.
+
+    `configure` may edit the directory of the new cluster, which is stopped meanwhile.
+    """
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as name:
         scratch = Path(name)
         directory = scratch / "work"
@@ -172,9 +181,12 @@ def run(examples: list[Example], programs: Path, nodes: int, *flags: str) -> lis
         with contextlib.ExitStack() as running:
             if nodes:
                 environment["CANDOR_CONFIG"] = ".candor-dev/client.toml"
-                running.enter_context(
-                    cluster(nodes, directory, scratch / "cluster.log", environment, *flags)
-                )
+                arguments = (nodes, directory, scratch / "cluster.log", environment)
+                if configure:
+                    with cluster(*arguments, *flags):
+                        pass
+                    configure(directory / ".candor-dev")
+                running.enter_context(cluster(*arguments, *flags))
             process = running.enter_context(process_group(shell, cwd=directory, env=environment))
             process.wait(TIMEOUT_SECONDS)
         outputs = map(output_of, examples, stems)

@@ -2,7 +2,8 @@
 
 usage: compare EXPECTED ACTUAL     two directories with files from `observe`
 
-What is stored must be equal. Printed JSON may gain keys. Text for people is not compared.
+What is stored must be equal, except that a record may gain the commitment to its contents' key.
+Printed JSON may gain keys. Text for people is not compared.
 """
 
 import json
@@ -28,6 +29,7 @@ TIME = re.compile(r"(?P<date>\d{4}-\d\d-\d\d)([T ][\d:.]+Z?)?")
 RANDOM = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{16,}|[A-Za-z0-9+/]{43,}=*")
 # The short IDs of keys and gateways, and the key that encrypts one record's contents.
 RANDOM_AFTER_PREFIX = re.compile(r'(key = "|key=|"gw-)[0-9a-f]{8}|(\.content\.key\.value = ).*')
+BOOKKEEPING = re.compile(r" \$\.record\.candor_commitment = ")
 
 
 def mask(line: str, fixed_dates: set[str]) -> str:
@@ -89,6 +91,9 @@ def stored_values(observation: dict[str, Any], fixed_dates: set[str]) -> Counter
     for entry in observation["entries"]:
         if entry["subject"] in leases:
             continue
+        # A page stops its console as soon as a webhook has arrived, perhaps before it notes that.
+        if entry["body"].get("record", {}).get("task") == "webhook_delivery":
+            continue
 
         kind = entry["body"].get("kind", entry["op"])
         path = f"{entry['subject']} {kind} by {entry['actor']} $"
@@ -111,7 +116,8 @@ def differences(page: str, expected: dict[str, Any], actual: dict[str, Any]) -> 
     for value in stored_then - stored_now:
         yield f"{page} no longer stores {value}"
     for value in stored_now - stored_then:
-        yield f"{page} now stores {value}"
+        if not BOOKKEEPING.search(value):
+            yield f"{page} now stores {value}"
 
 
 def unexcused(lines: list[str], excuses: list[Excuse]) -> list[str]:

@@ -20,14 +20,25 @@ cd "$START_DIRECTORY"
 env --ignore-environment PATH="$PATH" python -W ignore '{Path(__file__).with_name("stored.py")}'
 ```
 """
-FIRST_EXAMPLE = "```sh\nSTART_DIRECTORY=$PWD\n```\n"
-BASELINE_ATTEMPTS = 4
+FIRST_EXAMPLE = "```sh\nSTART_DIRECTORY=$PWD\nsleep {}\n```\n"
+# The pause before each attempt, in seconds. On a fast machine, the release writes a report before
+# its cluster's watcher has cosigned anything.
+BASELINE_PAUSES = [0, 5, 10, 10]
+# New configurations store more with these. That of a released program lacks them.
+NEW_SETTING = re.compile(r"^(output_keys|keep_person_ids|keep_digests) = true$", re.MULTILINE)
 
 
-def observe(page: Path, programs: Path, statuses: dict[str, int | None]) -> dict[str, Any]:
+def remove_new_settings(directory: Path) -> None:
+    for file in directory.rglob("*.toml"):
+        file.write_text(NEW_SETTING.sub("", file.read_text()))
+
+
+def observe(
+    page: Path, programs: Path, statuses: dict[str, int | None], pause: int = 0
+) -> dict[str, Any]:
     """Runs one page. An example must exit as the page says, unless `statuses` names it."""
     text = page.read_text()
-    (first,) = examples.examples_of(page, FIRST_EXAMPLE)
+    (first,) = examples.examples_of(page, FIRST_EXAMPLE.format(pause))
     *released, last = examples.examples_of(page, text + LAST_EXAMPLE)
     names = [f"{page.name}:{example.line}" for example in released]
     for name, example in zip(names, released, strict=True):
@@ -36,7 +47,9 @@ def observe(page: Path, programs: Path, statuses: dict[str, int | None]) -> dict
     nodes = examples.nodes_for(text)
     flags = examples.flags_for(text)
     try:
-        _, *outputs, stored = examples.run([first, *released, last], programs, nodes, *flags)
+        _, *outputs, stored = examples.run(
+            [first, *released, last], programs, nodes, *flags, configure=remove_new_settings
+        )
     except (examples.ExampleError, subprocess.TimeoutExpired) as error:
         return {"error": str(error)}
 
@@ -52,12 +65,12 @@ def observe(page: Path, programs: Path, statuses: dict[str, int | None]) -> dict
 
 def observe_baseline(page: Path, programs: Path) -> dict[str, Any]:
     """Runs one page with the release's own programs, whose races nobody can mend any more."""
-    for _ in range(BASELINE_ATTEMPTS):
-        observation = observe(page, programs, {})
+    for pause in BASELINE_PAUSES:
+        observation = observe(page, programs, {}, pause)
         if "error" not in observation:
             return observation
         print(f"the release fails its own {page.name}: {observation['error']}", flush=True)
-    sys.exit(f"{page.name} failed {BASELINE_ATTEMPTS} times")
+    sys.exit(f"{page.name} failed {len(BASELINE_PAUSES)} times")
 
 
 def main() -> None:
