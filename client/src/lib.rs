@@ -10,7 +10,7 @@
 //! # async fn ask_the_model(_: &str) -> std::io::Result<String> { Ok("Paris".to_owned()) }
 //! # use candor_test_support::mock;
 //! # let cluster = mock::MockCluster::new(&mock::Keys::new("example")).shared();
-//! # mock::lock(&cluster).now = candor_runtime::clock::now();
+//! # mock::lock(&cluster).now = candor_runtime::now();
 //! # let endpoint = mock::serve(&cluster).await;
 //! # let folder = tempfile::tempdir()?;
 //! # std::env::set_current_dir(&folder)?;

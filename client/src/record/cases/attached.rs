@@ -17,7 +17,6 @@ use candor_records::view::Record;
 use super::{CaseLink, CaseMember, CaseSet, by_decision};
 use crate::client::Client;
 use crate::error::Error;
-use crate::record::erase::survey::records_of;
 use crate::response::trail::AuditTrail;
 
 impl Client {
@@ -29,7 +28,10 @@ impl Client {
     #[doc(hidden)]
     #[compiled_once]
     pub async fn attached_cases(&self, trails: &[&AuditTrail]) -> Result<Vec<CaseMember>, Error> {
-        let records: Vec<_> = trails.iter().flat_map(|trail| records_of(trail)).collect();
+        let events = trails.iter().flat_map(|trail| &trail.entries);
+        let records: Vec<_> = events
+            .filter_map(|event| Record::of(&event.entry))
+            .collect();
         let mut sets = sets_of_calls(self, &records).await?;
         sets.retain(|set| set.ensure_one_party().is_ok());
 
