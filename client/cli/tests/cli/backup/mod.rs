@@ -292,6 +292,10 @@ async fn a_restored_node_serves_old_results_accepts_writes_and_adds_a_member() {
 #[tokio::test(flavor = "multi_thread")]
 async fn after_quorum_loss_one_node_recovers_and_a_removed_one_is_rejected() {
     let mut cluster = cluster().await;
+    // A recovery needs a marker, and a new node writes its first only after half a second.
+    cluster.stop_all().await.unwrap();
+    cluster.start_all().await.unwrap();
+
     write(&cluster.client("service-a").unwrap(), 0..20).await;
     let root = cluster.root().to_owned();
     cluster.kill_all().unwrap();
