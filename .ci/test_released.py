@@ -49,6 +49,14 @@ class Comparison(unittest.TestCase):
         self.assertTrue(compare(then, page({"added": 1, "message": "done"})))
         self.assertTrue(compare(then, page({"added": 2})))
 
+    def test_only_the_last_delivery_of_a_webhook_may_be_missing(self):
+        one = page(task="webhook_delivery", webhook="on-call")
+        none = {**one, "entries": []}
+        two = {**one, "entries": [*one["entries"], *page(task="webhook_delivery")["entries"]]}
+        self.assertFalse(compare(one, none) + compare(none, one))
+        self.assertTrue(compare(two, none))
+        self.assertTrue(compare(one, page(task="webhook_delivery", webhook="other")))
+
     def test_an_excuse_covers_only_what_it_names_and_must_be_needed(self):
         excuses = [Excuse("page.md now stores * $.record.score = *", "a test")]
         lines = compare(page(model="m"), page(model="m", score=1, income=2))

@@ -91,15 +91,30 @@ def stored_values(observation: dict[str, Any], fixed_dates: set[str]) -> Counter
     for entry in observation["entries"]:
         if entry["subject"] in leases:
             continue
-        # A page stops its console as soon as a webhook has arrived, perhaps before it notes that.
-        if entry["body"].get("record", {}).get("task") == "webhook_delivery":
-            continue
 
         kind = entry["body"].get("kind", entry["op"])
         path = f"{entry['subject']} {kind} by {entry['actor']} $"
         lines = flatten(entry["body"], path, [VOLATILE_KEY])
         values.update(mask(line, fixed_dates) for line in lines)
     return values
+
+
+def is_delivery(entry: dict[str, Any]) -> bool:
+    return bool(entry["body"].get("record", {}).get("task") == "webhook_delivery")
+
+
+def without_last_delivery(observation: dict[str, Any], other: dict[str, Any]) -> dict[str, Any]:
+    """Drops the record of a webhook's delivery that the other run was stopped too early to write.
+
+    A page stops its console as soon as the webhook has arrived. All earlier records are compared.
+    """
+    own = list(filter(is_delivery, observation["entries"]))
+    others = list(filter(is_delivery, other["entries"]))
+    if len(own) != len(others) + 1:
+        return observation
+
+    entries = [entry for entry in observation["entries"] if entry is not own[-1]]
+    return {**observation, "entries": entries}
 
 
 def differences(page: str, expected: dict[str, Any], actual: dict[str, Any]) -> Iterator[str]:
@@ -111,8 +126,8 @@ def differences(page: str, expected: dict[str, Any], actual: dict[str, Any]) -> 
     for value in printed_values(expected, fixed_dates) - printed_values(actual, fixed_dates):
         yield f"{page} no longer prints {value}"
 
-    stored_then = stored_values(expected, fixed_dates)
-    stored_now = stored_values(actual, fixed_dates)
+    stored_then = stored_values(without_last_delivery(expected, actual), fixed_dates)
+    stored_now = stored_values(without_last_delivery(actual, expected), fixed_dates)
     for value in stored_then - stored_now:
         yield f"{page} no longer stores {value}"
     for value in stored_now - stored_then:
