@@ -430,6 +430,9 @@ class Neighbours(WithModel):
             for verb in [customer.verb_1_evidence, customer.verb_show, customer.verb_report]:
                 self.assertEqual(set(WORD.findall(verb())), customer.words, verb.__name__)
 
+        one_case = self.ledger.attempt("record", "show", chat, "--html", "chat.html")
+        self.assertIn(f"lacks the reviews and outcomes under `{request}`", one_case.stderr)
+
         report = ["report", "--person", customer.person, "--contents", "--out", "person.html"]
         self.assertIn("under the ID of one of", self.ledger.attempt(*report).stderr)
         self.ledger.run(*report, "--include", "all")

@@ -182,13 +182,18 @@ impl Arguments {
             timelines.extend(self.read_timeline(&client, subject, output).await?);
         }
 
-        // A page has room for one case.
-        if self.html.is_none() {
-            let trails: Vec<_> = timelines
-                .iter()
-                .map(|timeline| &timeline.story.trail)
-                .collect();
-            for case in client.attached_cases(&trails).await? {
+        let trails: Vec<_> = timelines
+            .iter()
+            .map(|timeline| &timeline.story.trail)
+            .collect();
+        for case in client.attached_cases(&trails).await? {
+            if self.html.is_some() {
+                eprintln!(
+                    "warning: a page has only one case, so this lacks the reviews and outcomes \
+                     under `{}`; `candor evidence` includes them",
+                    escaped(&case.id)
+                );
+            } else {
                 timelines.extend(self.read_timeline(&client, &case.subject(), output).await?);
             }
         }
