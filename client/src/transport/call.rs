@@ -177,6 +177,8 @@ enum AttemptError {
         name: String,
         effect: Effect,
         retriable: bool,
+        /// Whether the time ran out without an answer from a node.
+        is_timeout: bool,
         /// The endpoint that returned the error. `None` if `message` is ours and already names it.
         endpoint: Option<String>,
         message: String,
@@ -194,6 +196,7 @@ impl AttemptError {
             name: "NO_ANSWER".to_owned(),
             effect: Effect::Unknown,
             retriable: true,
+            is_timeout: true,
             endpoint: None,
             message,
             field: None,
@@ -208,6 +211,16 @@ impl AttemptError {
             self,
             Self::Status {
                 code: Some(ErrorCode::DeadlinePassed),
+                ..
+            }
+        )
+    }
+
+    fn is_timeout(&self) -> bool {
+        matches!(
+            self,
+            Self::Status {
+                is_timeout: true,
                 ..
             }
         )
@@ -231,12 +244,16 @@ impl AttemptError {
             Some(code) => (code.effect(), code.is_retriable()),
             None => (transport_effect(status), transport_retriable(status.code())),
         };
+        // Tonic reports an expired `grpc-timeout` as cancelled.
+        let is_timeout =
+            info.is_none() && matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded);
 
         Self::Status {
             code,
             name: info.map_or_else(|| grpc_name(status.code()), |info| info.reason.clone()),
             effect,
             retriable,
+            is_timeout,
             endpoint: (!channel.is_local).then(|| channel.uri.clone()),
             message,
             field: invalid_field(&details),
@@ -388,9 +405,10 @@ impl<'a> Attempts<'a> {
             return Err(self.give_up());
         }
 
-        // An attempt that the deadline cut short says less than the error before it.
-        let is_cut_short = matches!(failure, AttemptError::Status { code: None, .. })
-            && Instant::now() >= self.deadline;
+        // An attempt that the deadline cut short says less than the error before it. Its timeout can
+        // arrive before that deadline, because a node that forwards a call gives the leader less time.
+        let had_less_time = channel.timeout < self.inner.attempt_timeout;
+        let is_cut_short = had_less_time && failure.is_timeout();
         if !is_cut_short || self.failures.last.is_none() {
             self.failures.last = Some(failure.to_string());
         }

@@ -1,11 +1,14 @@
 //! Callers can classify an error without reading its message.
 
-use candor_client::{Error, ErrorCode, GetOptions, Unproven};
+use std::time::Duration;
+
+use candor_client::{Error, ErrorCode, GetOptions, LastFailure, Unproven};
 use candor_ledger::ids::TreeSize;
 use candor_proto::error_metadata;
-use candor_test_support::mock::lock;
+use candor_test_support::mock::{self, MockCluster, lock};
+use tonic::Status;
 
-use crate::{assert_code, fields, with_paris};
+use crate::{assert_code, fields, keys, with_paris};
 
 fn rejection(code: &str, message: &str) -> Error {
     Error::Rejected {
@@ -66,4 +69,29 @@ fn an_erased_content_is_recognised_from_a_node_without_the_marker() {
     assert!(rejection("INVALID_FIELD", "`role` was erased").is_erased());
     assert!(!rejection("INVALID_FIELD", "`role` is empty").is_erased());
     assert!(!rejection("INTERNAL", "`role` was erased").is_erased());
+}
+
+#[tokio::test]
+async fn a_timeout_of_the_last_attempt_does_not_hide_the_cause() {
+    let cluster = MockCluster::new(&keys()).shared();
+    let endpoints = [mock::serve(&cluster).await];
+    let client = mock::builder(&[&cluster], &endpoints)
+        .timeout(Duration::from_secs(30))
+        .retries_max(1)
+        .build()
+        .unwrap();
+
+    // A follower passes on the timeout of a forwarded call, before the client's own time is up.
+    let mut is_first = true;
+    lock(&cluster).gate = Some(Box::new(move |cluster, _, _| {
+        if std::mem::take(&mut is_first) {
+            return Some(cluster.refused(ErrorCode::ArchiveUnavailable));
+        }
+        Some(Status::cancelled("Timeout expired"))
+    }));
+
+    let outcome = client.get(&fields("old?"), GetOptions::default()).await;
+    let error = assert_code(outcome, "UNAVAILABLE");
+    let cause = error.last_failure().and_then(LastFailure::code);
+    assert_eq!(cause, Some(ErrorCode::ArchiveUnavailable), "{error}");
 }
