@@ -7,14 +7,13 @@ use bytes::Bytes;
 use candor_ledger::ids::Seq;
 use candor_proto::AlarmCode;
 use candor_proto::cluster_v1::{ArchiveStatus, StorageStatus};
-use tokio::time::Instant;
 
 use super::call::Call;
 use super::health::Alarm;
 use super::{Api, convert};
-use crate::data::store::StoreError;
+use crate::data::store::{ArchiveError, StoreError};
 use crate::env::Env;
-use crate::error::{ApiError, ErrorCode};
+use crate::error::ApiError;
 
 /// The time before its deadline at which a paged read of archived entries ends its page.
 const PAGE_MARGIN: Duration = Duration::from_secs(1);
@@ -23,7 +22,7 @@ impl<E: Env> Api<E> {
     /// Reads one entry, from the archive if necessary.
     pub(super) async fn read_entry(&self, call: &Call, seq: Seq) -> Result<Bytes, ApiError> {
         let reader = &self.ledger.reader;
-        let read = self.read_until(call.deadline, || reader.entry(seq));
+        let read = self.read_until(call, || reader.entry(seq));
         Ok(read.await?.into())
     }
 
@@ -41,7 +40,7 @@ impl<E: Env> Api<E> {
         bytes_max: u64,
     ) -> Result<Vec<Vec<u8>>, ApiError> {
         let read = || self.ledger.reader.entries(range.clone(), bytes_max);
-        self.read_until(call.deadline, read).await
+        self.read_until(call, read).await
     }
 
     /// Returns whether a page should end before this entry. Scattered archived entries take one
@@ -54,7 +53,7 @@ impl<E: Env> Api<E> {
     /// Runs `read`. If it needs the archive, waits for the download until the deadline.
     async fn read_until<T>(
         &self,
-        deadline: Instant,
+        call: &Call,
         read: impl Fn() -> Result<T, StoreError>,
     ) -> Result<T, ApiError> {
         let reader = &self.ledger.reader;
@@ -63,14 +62,26 @@ impl<E: Env> Api<E> {
             local => return Ok(local?),
         }
 
-        let fetched = tokio::time::timeout_at(deadline, reader.fetching(read)).await;
-        Ok(fetched.map_err(|_| self.archive_timeout())??)
+        Ok(self.fetch_in_time(call, reader.fetching(read)).await?)
     }
 
-    pub(super) fn archive_timeout(&self) -> ApiError {
+    /// Awaits a read that may need the archive, until the deadline. The caller then learns that the
+    /// archive is slow, and not only that its call timed out.
+    pub(super) async fn fetch_in_time<T>(
+        &self,
+        call: &Call,
+        fetch: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        let fetched = tokio::time::timeout_at(call.deadline, fetch).await;
+        fetched.map_err(|_| self.archive_timeout())?
+    }
+
+    pub(super) fn archive_timeout(&self) -> StoreError {
         let location = self.ledger.reader.archive_location().unwrap_or_default();
-        let message = format!("the archive `{location}` did not respond before the deadline");
-        ApiError::new(ErrorCode::ArchiveUnavailable, message)
+        StoreError::Archive(ArchiveError::Unavailable {
+            location: location.to_owned(),
+            problem: "no response before the deadline".to_owned(),
+        })
     }
 
     pub(super) fn storage_status(&self) -> StorageStatus {

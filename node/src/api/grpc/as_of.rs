@@ -26,6 +26,7 @@ use super::convert::parse_entry;
 use super::proofs::{ProofBase, not_sealed};
 use super::{Api, convert};
 use crate::cluster::peers::{FETCH_TIMEOUT, Source};
+use crate::data::store::none_if_damaged;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
@@ -308,7 +309,7 @@ impl<E: Env> Api<E> {
         };
 
         Ok(Outcome::Active(PastResult {
-            value: self.stored_value(call, &held.output_hash).await,
+            value: self.stored_value(call, &held.output_hash).await?,
             media_type: held.media_type,
             write_seq: held.write_seq.0,
             version: held.version,
@@ -319,23 +320,28 @@ impl<E: Env> Api<E> {
 
     /// Reads a value locally, or else from the first member that has it. A node that is catching
     /// up from a snapshot fetches the outputs of ended results last.
-    async fn stored_value(&self, call: &Call, output_hash: &[u8; 32]) -> Option<Bytes> {
+    ///
+    /// # Errors
+    /// If the archive fails and no member has the value, which must not look like an erasure.
+    async fn stored_value(
+        &self,
+        call: &Call,
+        output_hash: &[u8; 32],
+    ) -> Result<Option<Bytes>, ApiError> {
         let tenant = &call.principal.tenant;
         // A member that is behind may still have the bytes.
-        if self
-            .ledger
-            .state
-            .read()
-            .is_erased(tenant, output_hash)
-            .ok()?
-        {
-            return None;
+        if self.ledger.state.read().is_erased(tenant, output_hash)? {
+            return Ok(None);
         }
 
         let matches_hash = |value: &Bytes| sha3_256(value) == *output_hash;
-        if let Ok(Some(value)) = self.ledger.reader.fetch_value(tenant, output_hash).await {
-            return Some(Bytes::from(value)).filter(matches_hash);
-        }
+        let fetch = self.ledger.reader.fetch_value(tenant, output_hash);
+        let fetched = self.fetch_in_time(call, fetch).await;
+        let archive_failure = match none_if_damaged(fetched) {
+            Ok(Some(value)) => return Ok(Some(Bytes::from(value)).filter(matches_hash)),
+            Ok(None) => None,
+            Err(error) => Some(error),
+        };
 
         let status = self.cluster.consensus.status();
         let others = status.peers.keys().copied();
@@ -356,10 +362,14 @@ impl<E: Env> Api<E> {
                 .ok()
                 .and_then(|response| response.into_iter().flatten().next());
             if let Some(value) = value.filter(matches_hash) {
-                return Some(value);
+                return Ok(Some(value));
             }
         }
-        None
+
+        match archive_failure {
+            Some(error) => Err(error.into()),
+            None => Ok(None),
+        }
     }
 
     async fn entry(&self, call: &Call, seq: Seq) -> Result<Entry, ApiError> {

@@ -57,7 +57,7 @@ impl<E: Env> Api<E> {
 
     pub(super) async fn get_values(
         &self,
-        _call: &Call,
+        call: &Call,
         request: GetValuesRequest,
     ) -> Result<GetValuesResponse, ApiError> {
         if request.values.len() > VALUES_MAX {
@@ -83,11 +83,8 @@ impl<E: Env> Api<E> {
         if let Some(gate) = self.cluster.env.gate() {
             gate.wake();
         }
-        let stored = self
-            .ledger
-            .reader
-            .fetch_values(names, VALUES_BYTES_MAX)
-            .await?;
+        let fetch = self.ledger.reader.fetch_values(names, VALUES_BYTES_MAX);
+        let stored = self.fetch_in_time(call, fetch).await?;
         let values = stored.into_iter().map(|value| FoundValue {
             value: value.map(Bytes::from),
         });

@@ -105,11 +105,8 @@ impl<E: Env> Api<E> {
             .digests
             .values()
             .map(|digest| (call.principal.tenant.clone(), *digest));
-        let values = self
-            .ledger
-            .reader
-            .fetch_values(names.collect(), usize::MAX)
-            .await?;
+        let fetch = self.ledger.reader.fetch_values(names.collect(), usize::MAX);
+        let values = self.fetch_in_time(call, fetch).await?;
         let mut values: BTreeMap<_, _> = plan.digests.keys().cloned().zip(values).collect();
 
         let options = ProofOptions::new(0, request.known_size, Acknowledgement::Committed);

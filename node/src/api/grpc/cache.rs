@@ -384,8 +384,9 @@ impl<E: Env> Api<E> {
 
         // The reader verifies the value against its hash.
         let reader = &self.ledger.reader;
-        let value = reader.fetch_served_value(&call.principal.tenant, &output_hash);
-        let Some(value) = none_if_damaged(value.await)? else {
+        let fetch = reader.fetch_served_value(&call.principal.tenant, &output_hash);
+        let fetched = self.fetch_in_time(call, fetch).await;
+        let Some(value) = none_if_damaged(fetched)? else {
             self.cluster.metrics.withheld_damaged.inc();
             tracing::error!(%write_seq, "withheld a value that is missing or damaged on this node");
             return withheld(WithheldReason::ValueNotHere);

@@ -99,7 +99,9 @@ impl<E: Env> Api<E> {
         let loaded = self.cluster.prepare_erasure(&call.principal.tenant);
         match tokio::time::timeout_at(call.deadline, loaded).await {
             Ok(loaded) => loaded,
-            Err(_) if self.ledger.reader.archived_size().0 > 0 => Err(self.archive_timeout()),
+            Err(_) if self.ledger.reader.archived_size().0 > 0 => {
+                Err(self.archive_timeout().into())
+            }
             // Submitting reports the passed deadline.
             Err(_) => Ok(()),
         }

@@ -300,7 +300,8 @@ impl<E: Env> Api<E> {
         digest: &[u8; 32],
     ) -> Result<Option<Vec<u8>>, ApiError> {
         let tenant = &call.principal.tenant;
-        let fetched = self.ledger.reader.fetch_value(tenant, digest).await;
+        let fetch = self.ledger.reader.fetch_value(tenant, digest);
+        let fetched = self.fetch_in_time(call, fetch).await;
         if self.ledger.state.read().is_erased(tenant, digest)? {
             return Ok(None);
         }

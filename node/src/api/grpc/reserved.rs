@@ -93,11 +93,10 @@ impl<E: Env> Api<E> {
             .content
             .get(&request.role)
             .ok_or_else(|| ApiError::field("role", "no content has this role"))?;
-        let value = self
-            .ledger
-            .reader
-            .fetch_value(reserved::TENANT, &content.digest);
-        let value = none_if_damaged(value.await)?.ok_or_else(|| {
+        let reader = &self.ledger.reader;
+        let fetch = reader.fetch_value(reserved::TENANT, &content.digest);
+        let fetched = self.fetch_in_time(call, fetch).await;
+        let value = none_if_damaged(fetched)?.ok_or_else(|| {
             self.cluster.metrics.withheld_damaged.inc();
             let message = "the content is missing or damaged on this node";
             ApiError::new(ErrorCode::StorageDamaged, message)

@@ -1,6 +1,6 @@
 //! A third-party witness and an S3 server with Object Lock, both on the loopback interface.
 
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -78,6 +78,13 @@ impl Minio {
             port,
             _server: KillOnDrop(server),
         }
+    }
+
+    /// Stops the server. While the result lives, its port accepts connections and answers nothing.
+    pub(crate) fn fall_silent(self) -> TcpListener {
+        let port = self.port;
+        drop(self);
+        TcpListener::bind(("127.0.0.1", port)).unwrap()
     }
 
     /// Points a command at this server, and at no other.

@@ -1,7 +1,14 @@
 //! Contents and outputs that move to a bucket with Object Lock.
 
+use candor_ledger::digest::sha3_256;
+use candor_ledger::time::Micros;
 use candor_local::directories::list_files;
 use candor_node::principal::Right;
+use candor_proto::audit_v1::audit_service_client::AuditServiceClient;
+use candor_proto::audit_v1::{GetValuesRequest, StoredValue};
+use candor_proto::header;
+use tonic::transport::Endpoint;
+use tonic::{Request, Status};
 
 use super::*;
 
@@ -38,6 +45,31 @@ async fn wait_for_keys(cluster: &Cluster, node: u64, count: usize) {
     }
 }
 
+/// Asks a node for a value. The node's deadline is far before the transport's, so that the two
+/// do not race.
+async fn read_with_an_early_deadline(cluster: &Cluster, value: &str) -> Status {
+    let value = StoredValue {
+        tenant: "acme".to_owned(),
+        output_hash: sha3_256(value.as_bytes()).to_vec().into(),
+    };
+    let token = fs::read_to_string(cluster.root().join("backup.token")).unwrap();
+    let bearer = format!("Bearer {}", token.trim()).parse().unwrap();
+    let address = format!("http://{}", cluster.client_address(1));
+    let channel = Endpoint::new(address).unwrap().connect().await.unwrap();
+
+    let mut request = Request::new(GetValuesRequest {
+        values: vec![value],
+    });
+    let deadline = Micros(candor_runtime::now().0 + 3_000_000);
+    let deadline = deadline.to_string().parse().unwrap();
+    request.metadata_mut().insert("authorization", bearer);
+    request.metadata_mut().insert(header::NOT_AFTER, deadline);
+    request.set_timeout(Duration::from_secs(30));
+
+    let response = AuditServiceClient::new(channel).get_values(request).await;
+    response.unwrap_err()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_content_in_a_locked_bucket_is_served_until_an_erasure_destroys_its_keys() {
     if is_waived("minio") {
@@ -53,7 +85,7 @@ async fn a_content_in_a_locked_bucket_is_served_until_an_erasure_destroys_its_ke
     let client = cluster.client("service-a").unwrap();
     let cached = fields(1);
     let hour = Duration::from_hours(1);
-    client.set_attested(&cached, OUTPUT, hour).await.unwrap();
+    let written = client.set_attested(&cached, OUTPUT, hour).await.unwrap();
     for (case, text) in [("loan-17", ERASED), ("loan-18", KEPT)] {
         fs::write(root.join("reason.txt"), text).unwrap();
         let decision = "--field model=credit-risk --content explanation=reason.txt";
@@ -97,9 +129,25 @@ async fn a_content_in_a_locked_bucket_is_served_until_an_erasure_destroys_its_ke
     let copied = contents(&root.join("copy/values"));
     assert!(copied.iter().any(|file| is_in(file, OUTPUT.as_bytes())));
 
-    drop(minio);
+    let silent = minio.fall_silent();
+    let refused = read_with_an_early_deadline(&cluster, OUTPUT).await;
+    let is_named = refused
+        .message()
+        .contains("no response before the deadline");
+    assert!(is_named, "{refused}");
+
+    drop(silent);
     let refused = s3.expect(root, 3, "record show loan-18 --contents --timeout 3s");
     assert!(refused.contains("ARCHIVE_UNAVAILABLE"), "{refused}");
+
+    // An outage must not look like an erasure.
+    let moment = format!(
+        "{} --as-of {}",
+        written.fingerprint, written.recorded.entry.seq
+    );
+    let refused = s3.expect(root, 1, &format!("cache get {moment} --timeout 3s"));
+    assert!(refused.contains("ARCHIVE_UNAVAILABLE"), "{refused}");
+
     s3.expect(root, 0, "erase loan-18 --reason gdpr-17 --approver dpo");
     for node in cluster.nodes() {
         wait_for_keys(&cluster, node, 1).await;
