@@ -238,12 +238,15 @@ async fn consistency_path(
 
     let mut channel = channel.clone();
     channel.timeout = channel.timeout.min(LINK_TIMEOUT);
-    let request = channel.request(GetConsistencyRequest {
-        old_size: first.min(second).0,
-        new_size: first.max(second).0,
-    });
+    let send = || async {
+        let request = channel.request(GetConsistencyRequest {
+            old_size: first.min(second).0,
+            new_size: first.max(second).0,
+        });
+        channel.audit().get_consistency(request).await
+    };
     let response = channel
-        .response(channel.audit().get_consistency(request))
+        .follow_up(send)
         .await
         .map_err(VerificationError::ProofUnavailable)?;
     Ok(parse_hashes(&response.path)?)

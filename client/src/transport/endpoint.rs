@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use candor_proto::ErrorCode;
 use candor_proto::access_v1::access_service_client::AccessServiceClient;
 use candor_proto::access_v1::token_service_client::TokenServiceClient;
 use candor_proto::audit_v1::audit_service_client::AuditServiceClient;
@@ -23,6 +24,7 @@ use candor_proto::record_v1::tenant_service_client::TenantServiceClient;
 use candor_proto::tls::host_of;
 use candor_proto::unary::UnaryChannel;
 use candor_runtime::locked;
+use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
@@ -34,6 +36,10 @@ use crate::environment::{Environment, tls_from_environment};
 use crate::error::Error;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::transport::reachability::Reachability;
+
+/// The pause before a follow-up request tries the rate limit again. It is shorter than the 200 ms
+/// that a node asks other calls to wait, because those would only queue behind this one.
+const RATE_PAUSE: Duration = Duration::from_millis(100);
 
 /// Maximum response size. A node postpones the items of a batch that would exceed its own, lower limit.
 const RESPONSE_LEN_MAX: usize = 64 * 1024 * 1024;
@@ -333,6 +339,24 @@ impl NodeChannel {
                 let last = format!("`{}` timed out after {:?}", self.uri, self.timeout);
                 Err(Error::Unavailable { last })
             }
+        }
+    }
+
+    /// Like [`Self::response`], for a request that is needed to verify another response. It waits out
+    /// the token's rate limit, within the timeout. If the call started over, its first request would
+    /// take each turn, and this one would never get any.
+    pub(crate) async fn follow_up<R, F>(&self, send: impl Fn() -> F) -> Result<R, Error>
+    where
+        F: Future<Output = Result<Response<R>, Status>>,
+    {
+        let deadline = Instant::now() + self.timeout;
+        loop {
+            let outcome = self.response(send()).await;
+            let code = outcome.as_ref().err().and_then(Error::error_code);
+            if code != Some(ErrorCode::RateLimit) || Instant::now() + RATE_PAUSE >= deadline {
+                return outcome;
+            }
+            tokio::time::sleep(RATE_PAUSE).await;
         }
     }
 

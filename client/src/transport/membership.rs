@@ -31,11 +31,11 @@ pub(crate) async fn fetch(channel: &NodeChannel, mut from: u64) -> Option<Vec<Re
     let mut receipts = Vec::new();
     for _ in 0..PAGES_MAX {
         let changes_from = Some(from);
-        let request = channel.request(GetPolicyRequest { changes_from });
-        let response = channel
-            .response(channel.cluster().get_policy(request))
-            .await
-            .ok()?;
+        let send = || async {
+            let request = channel.request(GetPolicyRequest { changes_from });
+            channel.cluster().get_policy(request).await
+        };
+        let response = channel.follow_up(send).await.ok()?;
         for change in &response.changes {
             let receipt = Receipt::parse(change).ok()?;
             from = receipt.proof.index.0.saturating_add(1);

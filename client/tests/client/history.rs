@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use candor_client::{Client, Error, Misbehaviour, Unproven, VerifiedCheckpoint};
+use candor_client::{Client, Error, ErrorCode, Misbehaviour, Unproven, VerifiedCheckpoint};
 use candor_ledger::ids::Seq;
 use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
@@ -369,6 +369,23 @@ async fn a_node_that_cannot_send_a_consistency_proof_is_neither_believed_nor_bla
     assert!(error.to_string().contains("restarting"), "{error}");
     assert!(client.endpoint_penalties().is_empty());
     lock(&cluster).gate = None;
+    assert!(client.checkpoint(None).await.unwrap().size() > pinned.size());
+}
+
+#[tokio::test]
+async fn a_call_waits_for_a_rate_limited_proof_and_does_not_start_over() {
+    let (cluster, writer) = with_paris().await;
+    let pinned = writer.checkpoint(None).await.unwrap();
+    lock(&cluster).seal();
+    let builder = mock::builder(&[&cluster], &[mock::serve(&cluster).await]);
+    let client = builder.policy(pin(&pinned)).retries_max(1).build().unwrap();
+
+    // There are more refusals than the call has retries.
+    let mut refusals = 0..3;
+    lock(&cluster).gate = Some(Box::new(move |cluster, method, _| {
+        let is_refused = method == "consistency" && refusals.next().is_some();
+        is_refused.then(|| cluster.refused(ErrorCode::RateLimit))
+    }));
     assert!(client.checkpoint(None).await.unwrap().size() > pinned.size());
 }
 
