@@ -129,10 +129,14 @@ class Search(BrowserTest):
             )
 
         page = self.officer()
-        wait_until(lambda: f"Case {RUN}-beside" in self.search(page, f"{RUN}-beside"))
-        self.search(page, key)
-        cases = page.locator("#rows a[href^='/case?']").all_inner_texts()
-        self.assertCountEqual(cases, [f"{RUN}-alone", f"{RUN}-beside"])
+
+        def cases() -> list[str]:
+            self.search(page, key)
+            return page.locator("#rows a[href^='/case?']").all_inner_texts()
+
+        # A key is searched in the replica, which gets a call later than the ledger does.
+        wait_until(lambda: len(cases()) >= 2)
+        self.assertCountEqual(cases(), [f"{RUN}-alone", f"{RUN}-beside"])
         self.assert_no_copy(key)
 
 
