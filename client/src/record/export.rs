@@ -97,7 +97,11 @@ impl Client {
         }
 
         self.cases_of(&subject).await?.ensure_single()?;
-        let (trail, _) = self.trails_to_export(&subject).await?;
+        let (trail, further) = self.trails_to_export(&subject).await?;
+        for other in further {
+            let subject = other.subject;
+            tracing::warn!(%subject, "the evidence lacks reviews or outcomes that `evidence_of` includes");
+        }
         self.prove_trail(trail, true, anchors).await
     }
 
