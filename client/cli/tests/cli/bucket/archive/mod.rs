@@ -157,6 +157,11 @@ async fn check_new_nodes(cluster: &mut Cluster, original: &[u8]) {
     let node = add_node(cluster, "").await;
     assert!(read_entry_file(&cluster.folder(node).join(FIRST_FILE)).unwrap() == original);
 
+    // Only one node can join at a time.
+    let operator = cluster.operator(1).unwrap();
+    operator.remove_node(node).await.unwrap();
+    cluster.kill(node).unwrap();
+
     // By its own `after_s`, this node would archive nothing.
     let node = add_node(cluster, &format!("\n[archive]\nlocation = \"{ARCHIVE}\"\n")).await;
     let indexes = |node| {
