@@ -178,9 +178,8 @@ async fn add_late_node(cluster: &mut Cluster) {
     );
     cluster.start(LATE).await.unwrap();
     cluster.add_learner(LATE).await.unwrap();
-    let has_snapshot = || cluster.log_text(LATE).contains("a snapshot is installed");
-    until(async || has_snapshot().then_some(())).await;
     until_ready(cluster, LATE).await;
+    assert!(cluster.log_text(LATE).contains("a snapshot is installed"));
 }
 
 /// Kills the leader between the handover's seal and its checkpoint, and as soon as the new keys have
