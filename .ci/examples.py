@@ -163,11 +163,11 @@ def run(
     programs: Path,
     nodes: int,
     *flags: str,
-    configure: Callable[[Path], None] | None = None,
+    prepare: Callable[[Path, dict[str, str]], None] | None = None,
 ) -> list[str]:
     """Runs the examples of one page in one shell, and returns the output of each.
 
-    `configure` may edit the directory of the new cluster, which is stopped meanwhile.
+    `prepare` gets the empty directory and the environment, before the cluster starts.
     """
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as name:
         scratch = Path(name)
@@ -178,15 +178,13 @@ def run(
         stems = [scratch / str(example.line) for example in examples]
         script = "".join(map(Example.script, examples, stems))
         shell = ["bash", "-e", "-o", "pipefail", "-c", script]
+        if prepare:
+            prepare(directory, environment)
         with contextlib.ExitStack() as running:
             if nodes:
                 environment["CANDOR_CONFIG"] = ".candor-dev/client.toml"
-                arguments = (nodes, directory, scratch / "cluster.log", environment)
-                if configure:
-                    with cluster(*arguments, *flags):
-                        pass
-                    configure(directory / ".candor-dev")
-                running.enter_context(cluster(*arguments, *flags))
+                log = scratch / "cluster.log"
+                running.enter_context(cluster(nodes, directory, log, environment, *flags))
             process = running.enter_context(process_group(shell, cwd=directory, env=environment))
             process.wait(TIMEOUT_SECONDS)
         outputs = map(output_of, examples, stems)

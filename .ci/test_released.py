@@ -36,6 +36,8 @@ class Comparison(unittest.TestCase):
         for then, now in [
             (page(model="m", confidence="0.9"), page(model="m")),
             (page(model="m"), page(model="m", score=587)),
+            (page(model="m"), page(model="m", candor_commitment="c")),
+            (page(task="webhook_delivery"), {**page(), "entries": []}),
             (page(prediction="1"), page(prediction=1)),
             (page(note="a  b"), page(note="a b")),
             (page(occurred="2024-05-14T10:00:00Z"), page(occurred="2024-05-14T12:00:00Z")),
@@ -48,14 +50,6 @@ class Comparison(unittest.TestCase):
         self.assertFalse(compare(then, page({"added": 2, "message": "finished", "skipped": 0})))
         self.assertTrue(compare(then, page({"added": 1, "message": "done"})))
         self.assertTrue(compare(then, page({"added": 2})))
-
-    def test_only_the_last_delivery_of_a_webhook_may_be_missing(self):
-        one = page(task="webhook_delivery", webhook="on-call")
-        none = {**one, "entries": []}
-        two = {**one, "entries": [*one["entries"], *page(task="webhook_delivery")["entries"]]}
-        self.assertFalse(compare(one, none) + compare(none, one))
-        self.assertTrue(compare(two, none))
-        self.assertTrue(compare(one, page(task="webhook_delivery", webhook="other")))
 
     def test_an_excuse_covers_only_what_it_names_and_must_be_needed(self):
         excuses = [Excuse("page.md now stores * $.record.score = *", "a test")]

@@ -2,8 +2,7 @@
 
 usage: compare EXPECTED ACTUAL     two directories with files from `observe`
 
-What is stored must be equal, except that a record may gain the commitment to its contents' key.
-Printed JSON may gain keys. Text for people is not compared.
+What is stored must be equal. Printed JSON may gain keys. Text for people is not compared.
 """
 
 import json
@@ -29,7 +28,6 @@ TIME = re.compile(r"(?P<date>\d{4}-\d\d-\d\d)([T ][\d:.]+Z?)?")
 RANDOM = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{16,}|[A-Za-z0-9+/]{43,}=*")
 # The short IDs of keys and gateways, and the key that encrypts one record's contents.
 RANDOM_AFTER_PREFIX = re.compile(r'(key = "|key=|"gw-)[0-9a-f]{8}|(\.content\.key\.value = ).*')
-BOOKKEEPING = re.compile(r" \$\.record\.candor_commitment = ")
 
 
 def mask(line: str, fixed_dates: set[str]) -> str:
@@ -80,41 +78,20 @@ def printed_values(observation: dict[str, Any], fixed_dates: set[str]) -> Counte
 
 
 def stored_values(observation: dict[str, Any], fixed_dates: set[str]) -> Counter[str]:
-    # How often an import's lease is renewed, and whether it expires, depends on timing.
-    leases = {
-        entry["subject"]
-        for entry in observation["entries"]
-        if entry["body"].get("model_name") == "candor-import-lock"
-    }
-
     values: Counter[str] = Counter()
+    leases = set()
     for entry in observation["entries"]:
+        # How often an import's lease is renewed, and whether it expires, is a matter of time.
         if entry["subject"] in leases:
             continue
+        if entry["body"].get("model_name") == "candor-import-lock":
+            leases.add(entry["subject"])
 
         kind = entry["body"].get("kind", entry["op"])
         path = f"{entry['subject']} {kind} by {entry['actor']} $"
         lines = flatten(entry["body"], path, [VOLATILE_KEY])
         values.update(mask(line, fixed_dates) for line in lines)
     return values
-
-
-def is_delivery(entry: dict[str, Any]) -> bool:
-    return bool(entry["body"].get("record", {}).get("task") == "webhook_delivery")
-
-
-def without_last_delivery(observation: dict[str, Any], other: dict[str, Any]) -> dict[str, Any]:
-    """Drops the record of a webhook's delivery that the other run was stopped too early to write.
-
-    A page stops its console as soon as the webhook has arrived. All earlier records are compared.
-    """
-    own = list(filter(is_delivery, observation["entries"]))
-    others = list(filter(is_delivery, other["entries"]))
-    if len(own) != len(others) + 1:
-        return observation
-
-    entries = [entry for entry in observation["entries"] if entry is not own[-1]]
-    return {**observation, "entries": entries}
 
 
 def differences(page: str, expected: dict[str, Any], actual: dict[str, Any]) -> Iterator[str]:
@@ -126,13 +103,12 @@ def differences(page: str, expected: dict[str, Any], actual: dict[str, Any]) -> 
     for value in printed_values(expected, fixed_dates) - printed_values(actual, fixed_dates):
         yield f"{page} no longer prints {value}"
 
-    stored_then = stored_values(without_last_delivery(expected, actual), fixed_dates)
-    stored_now = stored_values(without_last_delivery(actual, expected), fixed_dates)
+    stored_then = stored_values(expected, fixed_dates)
+    stored_now = stored_values(actual, fixed_dates)
     for value in stored_then - stored_now:
         yield f"{page} no longer stores {value}"
     for value in stored_now - stored_then:
-        if not BOOKKEEPING.search(value):
-            yield f"{page} now stores {value}"
+        yield f"{page} now stores {value}"
 
 
 def unexcused(lines: list[str], excuses: list[Excuse]) -> list[str]:

@@ -1,6 +1,7 @@
 """Runs one page of the released manual, and saves what its examples print and store."""
 
 import argparse
+import functools
 import json
 import re
 import subprocess
@@ -20,40 +21,56 @@ cd "$START_DIRECTORY"
 env --ignore-environment PATH="$PATH" python -W ignore '{Path(__file__).with_name("stored.py")}'
 ```
 """
-FIRST_EXAMPLE = "```sh\nSTART_DIRECTORY=$PWD\nsleep {}\n```\n"
-# The pause before each attempt, in seconds. On a fast machine, the release writes a report before
-# its cluster's watcher has cosigned anything.
-BASELINE_PAUSES = [0, 5, 10, 10]
-# New configurations store more with these. That of a released program lacks them.
-NEW_SETTING = re.compile(r"^(output_keys|keep_person_ids|keep_digests) = true$", re.MULTILINE)
+# A page stops its server as soon as it has seen what it wants, such as a webhook's message. The
+# pause lets the server record that first.
+FIRST_EXAMPLE = """```sh
+START_DIRECTORY=$PWD
+kill() { sleep 5; builtin kill "$@"; }
+```
+"""
+OWN_LEDGER = re.compile(r'candor\.open\("ledger"\)|candor serve ledger\b')
 
 
-def remove_new_settings(directory: Path) -> None:
-    for file in directory.rglob("*.toml"):
-        file.write_text(NEW_SETTING.sub("", file.read_text()))
+def create_with_release(
+    release: Path, text: str, code: str, directory: Path, environment: dict[str, str]
+) -> None:
+    """Has the release create a page's cluster and ledger. Later releases write other settings."""
+    environment = {
+        **environment,
+        "PATH": f"{release}:{environment['PATH']}",
+        "PYTHONPATH": str(release / "python"),
+    }
+    if nodes := examples.nodes_for(text):
+        log = directory.with_name("release.log")
+        with examples.cluster(nodes, directory, log, environment, *examples.flags_for(text)):
+            pass
+    if OWN_LEDGER.search(code):
+        command = [sys.executable, "-c", 'import candor; candor.open("ledger").close()']
+        subprocess.run(command, cwd=directory, env=environment, check=True)
 
 
 def observe(
-    page: Path, programs: Path, statuses: dict[str, int | None], pause: int = 0
+    page: Path, release: Path, programs: Path, statuses: dict[str, int | None]
 ) -> dict[str, Any]:
     """Runs one page. An example must exit as the page says, unless `statuses` names it."""
     text = page.read_text()
-    (first,) = examples.examples_of(page, FIRST_EXAMPLE.format(pause))
+    (first,) = examples.examples_of(page, FIRST_EXAMPLE)
     *released, last = examples.examples_of(page, text + LAST_EXAMPLE)
     names = [f"{page.name}:{example.line}" for example in released]
     for name, example in zip(names, released, strict=True):
         example.excused_status = statuses.get(name)
 
+    code = "".join(example.block["code"] for example in released)
     nodes = examples.nodes_for(text)
     flags = examples.flags_for(text)
+    prepare = functools.partial(create_with_release, release, text, code)
     try:
         _, *outputs, stored = examples.run(
-            [first, *released, last], programs, nodes, *flags, configure=remove_new_settings
+            [first, *released, last], programs, nodes, *flags, prepare=prepare
         )
     except (examples.ExampleError, subprocess.TimeoutExpired) as error:
         return {"error": str(error)}
 
-    code = "".join(example.block["code"] for example in released)
     today = time.strftime("%Y-%m-%d", time.gmtime())
     fixed_dates = sorted(set(re.findall(r"\d{4}-\d\d-\d\d", code)) - {today})
     return {
@@ -63,30 +80,21 @@ def observe(
     }
 
 
-def observe_baseline(page: Path, programs: Path) -> dict[str, Any]:
-    """Runs one page with the release's own programs, whose races nobody can mend any more."""
-    for pause in BASELINE_PAUSES:
-        observation = observe(page, programs, {}, pause)
-        if "error" not in observation:
-            return observation
-        print(f"the release fails its own {page.name}: {observation['error']}", flush=True)
-    sys.exit(f"{page.name} failed {len(BASELINE_PAUSES)} times")
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--baseline", action="store_true", help="these are the release's programs")
     parser.add_argument("page", type=Path, help="a page of the unpacked release")
-    parser.add_argument("programs", type=Path, help="the directory with `candor` and the others")
+    parser.add_argument("release", type=Path, help="the directory with the release's programs")
+    parser.add_argument("programs", type=Path, help="that directory again, or today's")
     parser.add_argument("out", type=Path, help="the file to write")
     arguments = parser.parse_args()
 
-    if arguments.baseline:
-        arguments.out.write_text(json.dumps(observe_baseline(arguments.page, arguments.programs)))
-        return
-
-    statuses = {excuse.name: excuse.status for excuse in load_excuses("example")}
-    arguments.out.write_text(json.dumps(observe(arguments.page, arguments.programs, statuses)))
+    is_baseline = arguments.programs == arguments.release
+    excuses = [] if is_baseline else load_excuses("example")
+    statuses = {excuse.name: excuse.status for excuse in excuses}
+    observation = observe(arguments.page, arguments.release, arguments.programs, statuses)
+    if is_baseline and "error" in observation:
+        sys.exit(f"the release fails its own {arguments.page.name}: {observation['error']}")
+    arguments.out.write_text(json.dumps(observation))
 
 
 if __name__ == "__main__":

@@ -38,7 +38,9 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         quiet: Duration::from_secs(arguments.quiet_seconds),
     };
 
-    let setup = Setup::plain(from).rules(arguments.rules);
+    let setup = Setup::plain(from)
+        .rules(arguments.rules)
+        .raft(upgrade::RAFT_SETTINGS);
     let mut cluster = setup.bootstrap().await?;
     let report = upgrade::run(&mut cluster, &plan).await?;
 

@@ -2,7 +2,7 @@
 //!
 //! It checks that every response is correct, including for results written by the other release;
 //! that each acknowledged request has its entry; and that all ledgers are identical. During the
-//! upgrade, a node of each release leads nodes of the other.
+//! upgrade, a node of each release leads nodes of the other, and sends one of them a snapshot.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,11 +13,15 @@ use candor_ledger::ids::RequestId;
 use candor_local::load::{Load, RoundContext, Workload};
 use tokio::time::Instant;
 
+use super::catch_up::INSTALLED;
 use crate::harness::{Cluster, DirectorySize, WAIT_TIMEOUT};
 use crate::sustained::{Reconciliation, count, lead};
 use crate::workload::{TTL, fields};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The `[raft]` settings of the cluster, with which a stopped node soon needs a snapshot.
+pub const RAFT_SETTINGS: &str = "purge_bytes = 65536";
 
 /// The parameters of the test.
 #[derive(Clone, Debug)]
@@ -45,7 +49,7 @@ pub struct Report {
     pub ledgers: DirectorySize,
 }
 
-/// Runs the plan on a cluster whose nodes run the old program.
+/// Runs the plan on a cluster whose nodes run the old program with [`RAFT_SETTINGS`].
 ///
 /// # Errors
 /// Reports the violated guarantee, or a failure of the harness.
@@ -71,10 +75,11 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
     };
     run.step("before").await?;
     run.replace(*first).await?;
-    for (node, release) in [(*first, "new"), (leader, "old")] {
+    for (node, release, behind) in [(*first, "new", leader), (leader, "old", *first)] {
         lead(run.cluster, node).await?;
         run.step(&format!("node {node} leads with the {release} program"))
             .await?;
+        run.catch_up_by_snapshot(behind, node).await?;
     }
 
     for node in others {
@@ -108,18 +113,57 @@ impl Run<'_> {
         self.cluster.stop(node).await?;
         self.cluster.replace_program(node, &self.plan.to);
         self.cluster.start(node).await?;
+        self.wait_until_ready(node).await?;
+        self.step(&format!("node {node} replaced")).await
+    }
+
+    /// Stops a follower until the leader has purged what it lacks, and starts it again.
+    async fn catch_up_by_snapshot(&mut self, node: u64, leader: u64) -> anyhow::Result<()> {
+        self.cluster.stop(node).await?;
+        let earlier_log = self.cluster.log_text(node).len();
+        let missed = self.cluster.status(leader).await?.last_log_index + 1;
 
         let deadline = Instant::now() + WAIT_TIMEOUT;
-        loop {
-            let response = self.cluster.http_get(node, "/readyz")?;
-            if response.starts_with("HTTP/1.1 200") {
-                break;
-            }
-            ensure!(Instant::now() < deadline, "node {node}: {response}");
+        while self.cluster.status(leader).await?.purged_index < missed {
+            ensure!(Instant::now() < deadline, "node {leader} purges nothing");
             self.load.check()?;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        self.step(&format!("node {node} replaced")).await
+
+        self.cluster.start(node).await?;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        loop {
+            let log = self.cluster.log_text(node);
+            let mut lines = log.get(earlier_log..).unwrap_or_default().lines();
+            if lines.any(|line| line.contains(INSTALLED)) {
+                break;
+            }
+            ensure!(Instant::now() < deadline, "node {node} got no snapshot");
+            self.load.check()?;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+
+        self.wait_until_ready(node).await?;
+        ensure!(
+            self.cluster.leader().await? == leader,
+            "node {leader} lost its leadership, so another may have sent the snapshot"
+        );
+        self.step(&format!("node {node} has the snapshot of node {leader}"))
+            .await
+    }
+
+    /// A node that has installed a snapshot restarts, and refuses connections meanwhile.
+    async fn wait_until_ready(&mut self, node: u64) -> anyhow::Result<()> {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        loop {
+            let response = self.cluster.http_get(node, "/readyz");
+            if matches!(&response, Ok(text) if text.starts_with("HTTP/1.1 200")) {
+                return Ok(());
+            }
+            ensure!(Instant::now() < deadline, "node {node}: {response:?}");
+            self.load.check()?;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     async fn reconcile(self) -> anyhow::Result<Report> {

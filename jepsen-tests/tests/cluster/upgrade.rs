@@ -3,13 +3,15 @@
 
 use std::time::Duration;
 
-use candor_jepsen::faults::upgrade::{Plan, run};
+use candor_jepsen::faults::upgrade::{Plan, RAFT_SETTINGS, run};
+use candor_jepsen::harness::Setup;
 
-use super::common::{PROGRAM, new_cluster};
+use super::common::PROGRAM;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_keep_working_during_a_rolling_upgrade() {
-    let mut cluster = new_cluster().await;
+    let setup = Setup::new(PROGRAM).raft(RAFT_SETTINGS);
+    let mut cluster = setup.bootstrap().await.unwrap();
     let plan = Plan {
         to: PROGRAM.into(),
         workers: 3,
@@ -17,6 +19,6 @@ async fn clients_keep_working_during_a_rolling_upgrade() {
     };
     let report = run(&mut cluster, &plan).await.unwrap();
     println!("{report:?}");
-    assert_eq!(report.steps.len(), 7);
+    assert_eq!(report.steps.len(), 9);
     assert!(report.responses > 0);
 }

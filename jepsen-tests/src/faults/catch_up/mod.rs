@@ -16,6 +16,7 @@ use candor_client::Client;
 use tokio::time::Instant;
 
 pub use self::forgeries::FORGERS;
+pub(crate) use self::watch::INSTALLED;
 pub use self::watch::{CaughtUp, Kill};
 
 use self::forgeries::{Forgeries, NAMED};

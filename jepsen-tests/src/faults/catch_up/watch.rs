@@ -62,7 +62,7 @@ pub struct Kill {
 
 /// Log messages that the test looks for.
 const OFFERED: &str = "a snapshot is offered; fetching";
-const INSTALLED: &str = "a snapshot is installed";
+pub(crate) const INSTALLED: &str = "a snapshot is installed";
 
 impl Run<'_> {
     /// Watches a newly started node until it is current and ready.
