@@ -27,8 +27,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use candor_ledger::codec::{Malformed, Reader, Writer};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 
 use super::types::{
@@ -231,28 +231,37 @@ pub(super) fn decode_append<R: Reply>(
     })
 }
 
-pub(super) fn encode_append_response<R: Reply>(
-    reply: &AppendEntriesResponse<TypeConfig<R>>,
-) -> Bytes {
+/// A member's response to an append. Its positions are those of the request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum AppendResponse {
+    /// It has all entries.
+    Success,
+    /// It has the entries up to this one.
+    PartialSuccess(Option<LogId>),
+    /// It lacks the entry before the first.
+    Conflict,
+    /// It follows a later leader.
+    HigherVote(Vote),
+}
+
+pub(super) fn encode_append_response(reply: &AppendResponse) -> Bytes {
     let mut out = message_with_capacity(32);
     match reply {
-        AppendEntriesResponse::Success => out.u8(0),
-        AppendEntriesResponse::PartialSuccess(upto) => out.u8(1).option(upto.as_ref(), put_log_id),
-        AppendEntriesResponse::Conflict => out.u8(2),
-        AppendEntriesResponse::HigherVote(vote) => put_vote(out.u8(3), vote),
+        AppendResponse::Success => out.u8(0),
+        AppendResponse::PartialSuccess(upto) => out.u8(1).option(upto.as_ref(), put_log_id),
+        AppendResponse::Conflict => out.u8(2),
+        AppendResponse::HigherVote(vote) => put_vote(out.u8(3), vote),
     };
     out.finish().into()
 }
 
-pub(super) fn decode_append_response<R: Reply>(
-    bytes: Bytes,
-) -> Result<AppendEntriesResponse<TypeConfig<R>>, CodecError> {
+pub(super) fn decode_append_response(bytes: Bytes) -> Result<AppendResponse, CodecError> {
     decode(bytes, |input, _| {
         Ok(match input.u8()? {
-            0 => AppendEntriesResponse::Success,
-            1 => AppendEntriesResponse::PartialSuccess(input.option(read_log_id)?),
-            2 => AppendEntriesResponse::Conflict,
-            3 => AppendEntriesResponse::HigherVote(read_vote(input)?),
+            0 => AppendResponse::Success,
+            1 => AppendResponse::PartialSuccess(input.option(read_log_id)?),
+            2 => AppendResponse::Conflict,
+            3 => AppendResponse::HigherVote(read_vote(input)?),
             other => return Err(CodecError::Tag("append reply", other)),
         })
     })
@@ -262,18 +271,27 @@ pub(super) fn encode_vote_request<R: Reply>(request: &VoteRequest<TypeConfig<R>>
     let mut out = message_with_capacity(64);
     put_vote(&mut out, &request.vote);
     out.option(request.last_log_id.as_ref(), put_log_id);
-    out.flag(request.leadership_transfer);
+    out.flag(request.leadership_transfer_from.is_some());
     out.finish().into()
 }
 
+/// Decodes a vote request at a node whose vote is `own`.
+///
+/// The message does not name the leader that has transferred its leadership. That leader's term is
+/// the one before the candidate's, so a delayed transfer does not end the lease of a later leader.
 pub(super) fn decode_vote_request<R: Reply>(
     bytes: Bytes,
+    own: Vote,
 ) -> Result<VoteRequest<TypeConfig<R>>, CodecError> {
     decode(bytes, |input, _| {
+        let vote = read_vote(input)?;
+        let last_log_id = input.option(read_log_id)?;
+        let is_transfer = input.flag()?;
+        let is_next_term = own.leader_id.term.checked_add(1) == Some(vote.leader_id.term);
         Ok(VoteRequest {
-            vote: read_vote(input)?,
-            last_log_id: input.option(read_log_id)?,
-            leadership_transfer: input.flag()?,
+            vote,
+            last_log_id,
+            leadership_transfer_from: (is_transfer && is_next_term).then_some(own),
         })
     })
 }

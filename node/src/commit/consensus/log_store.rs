@@ -11,15 +11,16 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use futures::stream::{self, Stream};
 use openraft::LogState;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::codec::{self, APPEND_BYTES_MAX, HardState, Reply};
-use super::types::{Entry, LogId, TypeConfig, Vote};
+use super::types::{Entry, EntryPayload, LogId, RawCommand, TypeConfig, Vote};
 use crate::data::wal::{Recovered, Wal};
 use crate::env::Disk;
 
@@ -33,6 +34,10 @@ pub(super) struct LogStore<D: Disk> {
     wal: Wal<D>,
     /// Written only by openraft's core, and read by its replication tasks.
     summary: Arc<Mutex<LogSummary>>,
+    /// The entries that the first truncation since this handle was made has removed. A deposed
+    /// leader's replication may still ask for them. openraft discards the result, but forbids an
+    /// empty one, and stops the node after an error.
+    truncated: Arc<OnceLock<Vec<Entry>>>,
 }
 
 /// Log metadata that is available without reading entries.
@@ -63,6 +68,7 @@ impl<D: Disk> LogStore<D> {
         let store = Self {
             wal,
             summary: Arc::default(),
+            truncated: Arc::default(),
         };
         let last = match recovered.last {
             Some(index) => Some(store.entry(index)?.log_id),
@@ -98,6 +104,17 @@ impl<D: Disk> LogStore<D> {
         self.read(index..next, u64::MAX)?
             .pop()
             .ok_or_else(|| gap_error(index))
+    }
+
+    /// Reads the command of one entry, which must have one.
+    pub(super) fn command(&self, index: u64) -> io::Result<Bytes> {
+        match self.entry(index)?.payload {
+            EntryPayload::Normal(command) => Ok(command.0),
+            _ => Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("the raft log has no command at `{index}`"),
+            )),
+        }
     }
 
     fn summary(&self) -> MutexGuard<'_, LogSummary> {
@@ -160,6 +177,9 @@ impl<R: Reply, D: Disk> RaftLogReader<TypeConfig<R>> for LogStore<D> {
         self.read(self.clamp(&range), u64::MAX)
     }
 
+    /// Yields the entries to apply, with empty commands. openraft collects a whole batch before it
+    /// applies any, and for a node that catches up, that can be the whole log. The state machine
+    /// reads each command when its turn comes.
     async fn entries_stream<B>(&mut self, range: B) -> impl Stream<Item = io::Result<Entry>> + Send
     where
         B: RangeBounds<u64> + Clone + Debug + Send,
@@ -180,13 +200,16 @@ impl<R: Reply, D: Disk> RaftLogReader<TypeConfig<R>> for LogStore<D> {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        // A deposed leader's replication keeps reading until it learns of the new term, while the
-        // log is being truncated. Missing entries are then not an error: openraft discards the
-        // result.
         let entries = self.read(self.clamp(&(start..end)), APPEND_BYTES_MAX)?;
-        match entries.first() {
-            Some(entry) if entry.log_id.index == start => Ok(entries),
-            _ => Ok(Vec::new()),
+        let is_first = |entry: &Entry| entry.log_id.index == start;
+        if start >= end || entries.first().is_some_and(is_first) {
+            return Ok(entries);
+        }
+
+        let mut truncated = self.truncated.get().into_iter().flatten();
+        match truncated.find(|entry| is_first(entry)) {
+            Some(entry) => Ok(vec![entry.clone()]),
+            None => Err(gap_error(start)),
         }
     }
 }
@@ -263,6 +286,12 @@ impl<R: Reply, D: Disk> RaftLogStorage<TypeConfig<R>> for LogStore<D> {
         let summary = *self.summary();
         let last = last.max(summary.hard.purged);
         if last < summary.last {
+            // Damage among these entries must not prevent their removal.
+            let first = last.map_or(0, |id| id.index + 1);
+            let removed = self.read(self.clamp(&(first..)), u64::MAX);
+            let earlier_readers = std::mem::take(&mut self.truncated);
+            earlier_readers.get_or_init(|| removed.unwrap_or_default());
+
             self.wal.truncate_after(last.map(|id| id.index)).await?;
             self.summary().last = last;
         }
@@ -289,7 +318,7 @@ impl<R: Reply, D: Disk> RaftLogStorage<TypeConfig<R>> for LogStore<D> {
     }
 }
 
-/// Reads a range page by page.
+/// Reads a range page by page, and drops its commands.
 struct EntryCursor<D: Disk> {
     store: LogStore<D>,
     remaining: Range<u64>,
@@ -309,7 +338,10 @@ impl<D: Disk> EntryCursor<D> {
             }
         }
 
-        let entry = self.page.pop_front()?;
+        let mut entry = self.page.pop_front()?;
+        if let EntryPayload::Normal(command) = &mut entry.payload {
+            *command = RawCommand(Bytes::new());
+        }
         self.remaining.start = entry.log_id.index + 1;
         Some(Ok(entry))
     }

@@ -25,12 +25,13 @@ use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, InitializeError, RaftError};
 use openraft::impls::OneshotResponder;
-use openraft::raft::{AppendEntriesResponse, ClientWriteResponse, ClientWriteResult};
+use openraft::raft::{AppendError, ClientWriteResponse, ClientWriteResult};
 use openraft::{ChangeMembers, Config, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
+use self::codec::AppendResponse;
 pub use self::codec::{
     ADDRESS_LEN_MAX, APPEND_BYTES_MAX, APPEND_ENTRIES_MAX, COMMAND_LEN_MAX, CodecError,
     MEMBERS_MAX, PEER_MESSAGE_LEN_MAX,
@@ -169,18 +170,22 @@ impl<M: Machine> Consensus<M> {
             .map_err(StartError::Log)?;
         check_log(machine.applied().0, &log)?;
 
-        let purged = log.purged().is_some();
-        let (applier, signals) = RaftMachine::new(node, machine, Arc::clone(&snapshots), purged)
-            .map_err(StartError::Membership)?;
+        let (applier, signals) =
+            RaftMachine::new(node, machine, Arc::clone(&snapshots), log.clone())
+                .map_err(StartError::Membership)?;
         let failed = signals.failed.clone();
         let links = LinkFactory {
             node,
             transport: peers,
             snapshots: Arc::clone(&snapshots),
         };
-        let raft = Raft::new(node, config, links, log, applier)
-            .await
-            .map_err(|fatal| StartError::Failed(failure(&fatal, &failed)))?;
+        let raft =
+            Raft::new(node, config, links, log, applier)
+                .await
+                .map_err(|error| match error {
+                    RaftError::APIError(error) => StartError::Settings(error.to_string()),
+                    RaftError::Fatal(fatal) => StartError::Failed(failure(&fatal, &failed)),
+                })?;
 
         let stopping = Arc::new(AtomicBool::new(false));
         let (leadership_tx, leadership) = watch::channel(Leadership::None);
@@ -287,6 +292,7 @@ impl<M: Machine> Consensus<M> {
                 RaftError::APIError(InitializeError::NotInMembers(error)) => {
                     ChangeError::UnknownMember(error.node_id)
                 }
+                RaftError::APIError(InitializeError::InvalidMembership(_)) => ChangeError::NoVoters,
                 RaftError::Fatal(_) => ChangeError::Stopped,
             })
     }
@@ -514,27 +520,30 @@ impl<M: Machine> Consensus<M> {
         }
 
         let raft = &self.inner.raft;
+        let own_vote = || raft.metrics().borrow_watched().vote;
         match call {
             RaftCall::Append | RaftCall::Heartbeat => {
                 let request = codec::decode_append::<M::Reply>(body)?;
                 check_sender(from, request.vote.leader_id.node_id)?;
-                let reply = raft
-                    .append_entries(request)
-                    .await
-                    .map_err(|_| HandleError::Stopped)?;
-                if !matches!(reply, AppendEntriesResponse::HigherVote(_)) {
+                let result = raft.append_entries(request).await;
+                let reply = match result.map_err(|_| HandleError::Stopped)? {
+                    Ok(_) => AppendResponse::Success,
+                    Err(AppendError::Conflict { .. }) => AppendResponse::Conflict,
+                    Err(AppendError::HigherVote(vote)) => AppendResponse::HigherVote(vote),
+                };
+                if !matches!(reply, AppendResponse::HigherVote(_)) {
                     *self.inner.last_heard.lock() = Instant::now();
                 }
                 Ok(codec::encode_append_response(&reply))
             }
             RaftCall::Vote => {
-                let request = codec::decode_vote_request::<M::Reply>(body)?;
+                let request = codec::decode_vote_request::<M::Reply>(body, own_vote())?;
                 check_sender(from, request.vote.leader_id.node_id)?;
                 let reply = raft.vote(request).await.map_err(|_| HandleError::Stopped)?;
                 Ok(codec::encode_vote_response(&reply))
             }
             RaftCall::PreVote => {
-                let request = codec::decode_vote_request::<M::Reply>(body)?;
+                let request = codec::decode_vote_request::<M::Reply>(body, own_vote())?;
                 check_sender(from, request.vote.leader_id.node_id)?;
                 let reply = raft
                     .pre_vote(request)

@@ -19,13 +19,13 @@ use openraft::errors::{
 };
 use openraft::network::{RPCOption, RPCTypes, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use tokio::time::Instant;
 
-use super::codec::{self, CodecError, Reply};
+use super::codec::{self, AppendResponse, CodecError, Reply};
 use super::state_machine::{Snapshot, SnapshotData};
 use super::types::{LogPos, Peer, Receiving, Snapshots, TypeConfig, Vote};
 
@@ -129,7 +129,7 @@ pub enum PeerError {
 
 /// The responses to a stream of appends.
 type AppendResponses<'s, R> = Result<
-    BoxStream<'s, Result<StreamAppendResult<TypeConfig<R>>, RPCError<TypeConfig<R>>>>,
+    BoxStream<'s, Result<AppendResult<TypeConfig<R>>, RPCError<TypeConfig<R>>>>,
     RPCError<TypeConfig<R>>,
 >;
 
@@ -290,7 +290,7 @@ impl<R: Reply, T: PeerTransport> RaftNetworkV2<TypeConfig<R>> for Link<T> {
         &mut self,
         request: AppendEntriesRequest<TypeConfig<R>>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
+    ) -> Result<AppendResult<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
         let timeout = match self.append {
             RaftCall::Heartbeat => option.hard_ttl(),
             _ => APPEND_STALL_MAX,
@@ -300,13 +300,10 @@ impl<R: Reply, T: PeerTransport> RaftNetworkV2<TypeConfig<R>> for Link<T> {
             .call(self.append, body, timeout, codec::decode_append_response)
             .await?;
 
-        if matches_request(&request, &reply) {
-            Ok(reply)
-        } else {
-            Err(RPCError::Network(NetworkError::from_string(
-                "the response does not match the append request",
-            )))
-        }
+        append_result(&request, reply).ok_or_else(|| {
+            let reason = "the response does not match the append request";
+            RPCError::Network(NetworkError::from_string(reason))
+        })
     }
 
     fn stream_append<S>(
@@ -410,27 +407,37 @@ fn coalesce_commit_notices<R: Reply>(
     }))
 }
 
-/// Returns whether `reply` is a possible response to `request`, which openraft assumes.
-fn matches_request<R: Reply>(
+/// Interprets a response. Returns `None` if it is impossible for `request`, which openraft does not
+/// check.
+fn append_result<R: Reply>(
     request: &AppendEntriesRequest<TypeConfig<R>>,
-    reply: &AppendEntriesResponse<TypeConfig<R>>,
-) -> bool {
+    reply: AppendResponse,
+) -> Option<AppendResult<TypeConfig<R>>> {
     let last = request
         .entries
         .last()
         .map(|entry| entry.log_id)
         .or(request.prev_log_id);
     match reply {
-        AppendEntriesResponse::Success | AppendEntriesResponse::HigherVote(_) => true,
-        AppendEntriesResponse::PartialSuccess(upto) => (request.prev_log_id..=last).contains(upto),
-        AppendEntriesResponse::Conflict => request.prev_log_id.is_some(),
+        AppendResponse::Success => Some(Ok(last)),
+        AppendResponse::PartialSuccess(upto) => {
+            let was_sent = (request.prev_log_id..=last).contains(&upto);
+            was_sent.then_some(Ok(upto))
+        }
+        // Without a hint, the leader finds the common entry by binary search.
+        AppendResponse::Conflict => Some(Err(AppendError::Conflict {
+            log_id: request.prev_log_id?,
+            hint: None,
+        })),
+        AppendResponse::HigherVote(vote) => Some(Err(AppendError::HigherVote(vote))),
     }
 }
 
 fn rpc_type(kind: RaftCall) -> RPCTypes {
     match kind {
         RaftCall::Append | RaftCall::Heartbeat => RPCTypes::AppendEntries,
-        RaftCall::Vote | RaftCall::PreVote => RPCTypes::Vote,
+        RaftCall::Vote => RPCTypes::Vote,
+        RaftCall::PreVote => RPCTypes::PreVote,
         RaftCall::TransferLeader => RPCTypes::TransferLeader,
         RaftCall::Snapshot => RPCTypes::InstallSnapshot,
     }

@@ -131,7 +131,7 @@ pub(super) fn status<R: Reply>(metrics: &RaftMetrics<TypeConfig<R>>) -> Status {
         applied: metrics.last_applied.map(LogPos::from),
         purged: metrics.purged.map(LogPos::from),
         voters: membership.voter_ids().collect(),
-        learners: membership.membership().learner_ids().collect(),
+        learners: membership.membership().non_write_voter_ids().collect(),
         changing: membership.get_joint_config().len() > 1
             || membership.log_id() != metrics.committed_membership_config.log_id(),
         peers: peers.collect(),

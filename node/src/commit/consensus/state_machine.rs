@@ -18,17 +18,19 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use tokio::sync::watch;
 
 use super::codec::{self, CodecError};
-use super::log_store::invalid_data;
+use super::log_store::{LogStore, invalid_data};
 use super::types::{
-    Entry, EntryPayload, Failure, LeaderId, LogId, LogPos, Machine, Payload, Peer, Snapshots,
+    Entry, EntryPayload, Failure, LeaderId, LogId, LogPos, Machine, Membership, Payload, Snapshots,
     StoredMembership, TypeConfig,
 };
-use crate::env::give_way;
+use crate::env::{Disk, give_way};
 
 /// Adapts a [`Machine`] to openraft's state machine trait.
 pub(super) struct RaftMachine<M> {
     machine: M,
     node: u64,
+    /// Reads the command at an index of the log.
+    read_command: Box<dyn Fn(u64) -> io::Result<Bytes> + Send + Sync>,
     applied: Option<LogId>,
     membership: StoredMembership,
     snapshots: Arc<dyn Snapshots>,
@@ -48,11 +50,11 @@ pub(super) struct Signals {
 
 impl<M: Machine> RaftMachine<M> {
     /// Wraps a state machine, resuming after its last applied entry.
-    pub(super) fn new(
+    pub(super) fn new<D: Disk>(
         node: u64,
         machine: M,
         snapshots: Arc<dyn Snapshots>,
-        purged: bool,
+        log: LogStore<D>,
     ) -> Result<(Self, Signals), CodecError> {
         let (last, membership) = machine.applied();
         let membership = match membership {
@@ -68,9 +70,11 @@ impl<M: Machine> RaftMachine<M> {
         let (own_blank, own_blank_rx) = watch::channel(None);
         let (failed, failed_rx) = watch::channel(None);
         let applied = last.map(LogId::from);
+        let purged = log.purged().is_some();
         let adapter = Self {
             machine,
             node,
+            read_command: Box::new(move |index| log.command(index)),
             applied,
             membership,
             snapshots,
@@ -90,6 +94,10 @@ impl<M: Machine> RaftMachine<M> {
         let is_blank = matches!(entry.payload, EntryPayload::Blank);
         let payload = match entry.payload {
             EntryPayload::Blank => Payload::Blank,
+            // The log store leaves commands out of the batches that openraft holds in memory.
+            EntryPayload::Normal(command) if command.0.is_empty() => {
+                Payload::Command((self.read_command)(at.index)?)
+            }
             EntryPayload::Normal(command) => Payload::Command(command.0),
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership);
@@ -205,5 +213,5 @@ impl<R: codec::Reply> RaftSnapshotBuilder<TypeConfig<R>> for SnapshotBuilder {
     }
 }
 
-type SnapshotMeta = openraft::SnapshotMeta<LeaderId, u64, Peer>;
-pub(super) type Snapshot = openraft::Snapshot<LeaderId, u64, Peer, SnapshotData>;
+type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
+pub(super) type Snapshot = openraft::Snapshot<LeaderId, Membership, SnapshotData>;

@@ -278,6 +278,8 @@ impl<R: Send + Sync + 'static> RaftTypeConfig for TypeConfig<R> {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, Peer>;
     type Payload = EntryPayload;
     type Entry = Entry;
     type AsyncRuntime = openraft_rt_tokio::TokioRuntime;
@@ -295,10 +297,10 @@ impl<R: Send + Sync + 'static> RaftTypeConfig for TypeConfig<R> {
 pub(super) type LeaderId = leader_id_adv::LeaderId<u64, u64>;
 pub(super) type LogId = openraft::LogId<LeaderId>;
 pub(super) type Vote = openraft::Vote<LeaderId>;
-pub(super) type EntryPayload = openraft::EntryPayload<RawCommand, u64, Peer>;
+pub(super) type EntryPayload = openraft::EntryPayload<RawCommand, Membership>;
 pub(super) type Entry = openraft::Entry<LeaderId, EntryPayload>;
 pub(super) type Membership = openraft::Membership<u64, Peer>;
-pub(super) type StoredMembership = openraft::StoredMembership<LeaderId, u64, Peer>;
+pub(super) type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;
 
 // openraft requires these traits of a type configuration; deriving them would require them of `R`.
 impl<R> fmt::Debug for TypeConfig<R> {

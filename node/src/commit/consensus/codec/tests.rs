@@ -160,17 +160,17 @@ proptest! {
         }
 
         for reply in [
-            AppendEntriesResponse::<C>::Success,
-            AppendEntriesResponse::PartialSuccess(ids.0),
-            AppendEntriesResponse::Conflict,
-            AppendEntriesResponse::HigherVote(votes.0),
+            AppendResponse::Success,
+            AppendResponse::PartialSuccess(ids.0),
+            AppendResponse::Conflict,
+            AppendResponse::HigherVote(votes.0),
         ] {
             assert_round_trip(&encode_append_response(&reply), &reply, decode_append_response);
         }
 
-        let mut request = VoteRequest::<C>::new(votes.0, ids.0);
-        request.leadership_transfer = flag;
-        assert_round_trip(&encode_vote_request(&request), &request, decode_vote_request);
+        let request = VoteRequest::<C>::new(votes.0, ids.0);
+        let decode = |bytes| decode_vote_request(bytes, votes.1);
+        assert_round_trip(&encode_vote_request(&request), &request, decode);
         let response = VoteResponse::<C>::new(votes.0, ids.0, flag);
         assert_round_trip(&encode_vote_response(&response), &response, decode_vote_response);
 
@@ -195,12 +195,28 @@ proptest! {
         let _ = decode_entry(bytes.clone());
         let _ = decode_stored_membership(bytes.clone());
         let _ = decode_append::<()>(bytes.clone());
-        let _ = decode_append_response::<()>(bytes.clone());
-        let _ = decode_vote_request::<()>(bytes.clone());
+        let _ = decode_append_response(bytes.clone());
+        let _ = decode_vote_request::<()>(bytes.clone(), Vote::new(1, 1));
         let _ = decode_vote_response::<()>(bytes.clone());
         let _ = decode_transfer::<()>(bytes.clone());
         let _ = decode_transfer_response::<()>(bytes);
     }
+}
+
+#[test]
+fn a_transfer_ends_only_the_lease_of_the_leader_before_it() {
+    let leader = Vote::new_committed(4, 1);
+    let mut request = VoteRequest::<C>::new(Vote::new(5, 2), None);
+    request.leadership_transfer_from = Some(leader);
+    let bytes = encode_vote_request(&request);
+    assert_eq!(
+        hex::encode(&bytes),
+        "0100000000000000050000000000000002000001"
+    );
+
+    assert_eq!(decode_vote_request(bytes.clone(), leader).unwrap(), request);
+    let delayed = decode_vote_request::<()>(bytes, Vote::new_committed(5, 1)).unwrap();
+    assert_eq!(delayed.leadership_transfer_from, None);
 }
 
 /// Pins the bytes that other nodes and later versions read.

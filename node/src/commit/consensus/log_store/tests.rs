@@ -96,7 +96,7 @@ impl StoreBuilder<C, LogStore<SimDisk>, WithSnapshots> for Builders {
         let (wal, recovered) = Wal::open(&env, "raft", Limits::default()).unwrap();
         let log = LogStore::open(wal, &recovered).await.unwrap();
         let (inner, _signals) =
-            RaftMachine::new(0, Journal::default(), Arc::new(()), false).unwrap();
+            RaftMachine::new(0, Journal::default(), Arc::new(()), log.clone()).unwrap();
         Ok((
             (),
             log,
@@ -149,22 +149,39 @@ async fn replication_reads_an_entry_that_is_longer_than_a_batch() {
 }
 
 #[tokio::test]
-async fn reading_truncated_entries_fails_for_apply_but_not_for_replication() {
+async fn a_batch_to_apply_holds_no_commands() {
+    let command = Bytes::from_static(b"go");
+    let mut log = four_entries(4, &EntryPayload::Normal(RawCommand(command.clone()))).await;
+    let stream = RaftLogReader::<C>::entries_stream(&mut log, 0..4).await;
+    let batch: Vec<_> = stream.map(|entry| entry.unwrap().payload).collect().await;
+
+    assert_eq!(
+        batch,
+        vec![EntryPayload::Normal(RawCommand(Bytes::new())); 4]
+    );
+    assert_eq!(log.command(3).unwrap(), command);
+}
+
+#[tokio::test]
+async fn only_the_replication_of_a_deposed_leader_can_read_truncated_entries() {
     let mut log = four_blanks(4).await;
     let mut reader = log.clone();
+    let mut deposed = log.clone();
     let mut stream = Box::pin(RaftLogReader::<C>::entries_stream(&mut reader, 0..4).await);
     RaftLogStorage::<C>::truncate_after(&mut log, Some(id(4, 1)))
         .await
         .unwrap();
 
-    let truncated = RaftLogReader::<C>::limited_get_log_entries(&mut log, 2, 4)
-        .await
-        .unwrap();
-    assert_eq!(truncated, []);
-    let remaining = RaftLogReader::<C>::limited_get_log_entries(&mut log, 1, 4)
-        .await
-        .unwrap();
-    assert_eq!(remaining.len(), 1);
+    let replicate = async |log: &mut LogStore<SimDisk>, start| {
+        let read = RaftLogReader::<C>::limited_get_log_entries(log, start, 9).await;
+        let ids = |entries: Vec<Entry>| entries.iter().map(|entry| entry.log_id).collect();
+        read.ok().map(ids)
+    };
+    assert_eq!(replicate(&mut deposed, 3).await, Some(vec![id(4, 3)]));
+    assert_eq!(replicate(&mut deposed, 4).await, None);
+    assert_eq!(replicate(&mut log.clone(), 3).await, None);
+    assert_eq!(replicate(&mut log.clone(), 1).await, Some(vec![id(4, 1)]));
+
     for expected in [id(4, 0), id(4, 1)] {
         assert_eq!(stream.next().await.unwrap().unwrap().log_id, expected);
     }
