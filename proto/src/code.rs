@@ -168,7 +168,7 @@ error_codes! {
     /// The token's scopes do not allow this operation.
     PermissionDenied = "PERMISSION_DENIED", PermissionDenied, false, None,
         "Use a token with the required scope.";
-    /// The leader's queue is full.
+    /// The leader's queue, or the node's memory for requests, is full.
     QueueFull = "QUEUE_FULL", ResourceExhausted, true, None,
         "Wait for the delay in `google.rpc.RetryInfo`.";
     /// The tenant has used up its quota, or was removed, so it may add no data.

@@ -75,6 +75,11 @@ pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/descriptor.bin"
 #[doc(hidden)]
 pub const READ_BARRIER: &[u8] = b"candor.catch-up";
 
+/// The streams that a server resets for a client's protocol errors before it closes the connection.
+/// This is hyper's default, which tonic turns off (RUSTSEC-2024-0003).
+#[doc(hidden)]
+pub const STREAM_RESETS_MAX: usize = 1_024;
+
 /// Converts microseconds since the Unix epoch to a protobuf timestamp.
 ///
 /// Accepts any `u64`, although protobuf only defines timestamps up to the year 9999.

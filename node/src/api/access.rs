@@ -196,6 +196,20 @@ pub fn rights_for(call: &str) -> &'static [Right] {
     entry.map_or(&[], |(_, rights)| rights)
 }
 
+/// Returns the name in the table for the path of a gRPC request, which has `BatchGet` for
+/// `batch_get`.
+pub(crate) fn call_at(path: &str) -> Option<&'static str> {
+    let mut names = CALLS.iter().chain(LATER_CALLS).map(|(name, _)| *name);
+    names.find(|name| {
+        // Names differ at their ends.
+        let letters = name.bytes().rev().filter(|byte| *byte != b'_');
+        let lower_case = |byte: u8| byte.to_ascii_lowercase();
+        letters
+            .map(lower_case)
+            .eq(path.bytes().rev().map(lower_case))
+    })
+}
+
 /// Renders the table as Markdown.
 pub fn table() -> String {
     let names: Vec<_> = Right::KNOWN.iter().copied().map(Right::as_str).collect();
@@ -234,7 +248,32 @@ fn display_name(call: &str) -> String {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
+    use std::collections::BTreeSet;
+
+    use prost::Message as _;
+    use prost_types::FileDescriptorSet;
+
     use super::*;
+
+    /// A method that is not found here would be decoded for anybody.
+    #[test]
+    fn every_method_of_the_client_port_is_found_by_its_path() {
+        let set = FileDescriptorSet::decode(candor_proto::FILE_DESCRIPTOR_SET).unwrap();
+        let mut found = BTreeSet::new();
+        for file in set
+            .file
+            .iter()
+            .filter(|it| it.package() != "candor.raft.v1")
+        {
+            for service in &file.service {
+                for method in &service.method {
+                    let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
+                    assert!(found.insert(call_at(&path).unwrap()), "{path}");
+                }
+            }
+        }
+        assert!(found.contains(BATCH_ADD));
+    }
 
     #[test]
     fn the_documentation_shows_the_enforced_table() {

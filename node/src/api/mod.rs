@@ -1,11 +1,13 @@
 //! The gRPC and HTTP servers, with authentication and authorization.
 
 pub mod access;
+mod decode_cost;
 pub(crate) mod directory;
 pub mod drain;
 pub mod grpc;
 pub mod http;
 mod incoming;
+mod intake;
 pub mod peer;
 pub mod principal;
 pub(crate) mod rates;

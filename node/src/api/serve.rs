@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use candor_proto::STREAM_RESETS_MAX;
 use candor_proto::access_v1::access_service_server::AccessServiceServer;
 use candor_proto::access_v1::token_service_server::TokenServiceServer;
 use candor_proto::audit_v1::audit_service_server::AuditServiceServer;
@@ -23,17 +24,21 @@ use candor_proto::record_v1::tenant_service_server::TenantServiceServer;
 use candor_proto::tls::{Listener, Reload};
 use futures::StreamExt as _;
 use tokio::sync::watch;
+use tonic::service::Routes;
 use tonic::transport::Server;
-use tonic::transport::server::Router;
 
+use crate::api::decode_cost::Schema;
 use crate::api::drain::ConnectionCloser;
 pub use crate::api::drain::wait_for_stop;
 use crate::api::grpc::{Api, MESSAGE_LEN_MAX as CLIENT_MESSAGE_LEN_MAX, Service};
 use crate::api::http;
 use crate::api::incoming::{PING_INTERVAL, incoming};
+use crate::api::intake::Intake;
 use crate::api::peer::PeerRequestHandler;
 use crate::cluster::members::Cluster;
-use crate::cluster::peers::{MESSAGE_LEN_MAX as PEER_MESSAGE_LEN_MAX, PeerApi, WINDOW};
+use crate::cluster::peers::{
+    MESSAGE_LEN_MAX as PEER_MESSAGE_LEN_MAX, PeerApi, WINDOW, reject_client,
+};
 use crate::commit::consensus::Leadership;
 use crate::env::{Disk, Env, Task};
 
@@ -45,6 +50,8 @@ pub use self::wait_for_stop as raised;
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of concurrent calls on one client connection.
 const CLIENT_STREAMS_MAX: u32 = 4_096;
+/// Maximum size of a request for health or reflection, which needs no token and holds only a name.
+const ANONYMOUS_MESSAGE_LEN_MAX: usize = 4 << 10;
 
 /// The three sockets of a node.
 pub struct Listeners<L> {
@@ -56,75 +63,103 @@ pub struct Listeners<L> {
     pub http: L,
 }
 
-/// Returns the server of the client port.
-fn client_services<E: Env>(api: &Arc<Api<E>>) -> Router {
+/// Returns the services of the client port.
+fn client_routes<E: Env>(api: &Arc<Api<E>>) -> Routes {
+    let service = || Service(Arc::clone(api));
+    let limit = CLIENT_MESSAGE_LEN_MAX;
+    let routes = Routes::default()
+        .add_service(
+            CacheServiceServer::new(service())
+                .max_decoding_message_size(limit)
+                .max_encoding_message_size(limit),
+        )
+        .add_service(
+            ResultServiceServer::new(service())
+                .max_decoding_message_size(limit)
+                .max_encoding_message_size(limit),
+        )
+        .add_service(
+            RecordServiceServer::new(service())
+                .max_decoding_message_size(limit)
+                .max_encoding_message_size(limit),
+        )
+        .add_service(AuditServiceServer::new(service()).max_encoding_message_size(limit))
+        .add_service(SearchServiceServer::new(service()).max_encoding_message_size(limit))
+        .add_service(AccessServiceServer::new(service()))
+        .add_service(TokenServiceServer::new(service()))
+        .add_service(BackupServiceServer::new(service()))
+        .add_service(ErasureServiceServer::new(service()))
+        .add_service(GatewayServiceServer::new(service()))
+        .add_service(IssueServiceServer::new(service()))
+        .add_service(ReadServiceServer::new(service()))
+        .add_service(TenantServiceServer::new(service()))
+        .add_service(ClusterServiceServer::new(service()))
+        .add_service(KeyServiceServer::new(service()));
+
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(candor_proto::FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         .build_v1();
-
-    let limit = CLIENT_MESSAGE_LEN_MAX;
-    let mut clients = Server::builder()
-        .max_concurrent_streams(CLIENT_STREAMS_MAX)
-        .http2_keepalive_interval(Some(PING_INTERVAL))
-        .add_service(
-            CacheServiceServer::new(Service(Arc::clone(api)))
-                .max_decoding_message_size(limit)
-                .max_encoding_message_size(limit),
-        )
-        .add_service(
-            ResultServiceServer::new(Service(Arc::clone(api)))
-                .max_decoding_message_size(limit)
-                .max_encoding_message_size(limit),
-        )
-        .add_service(
-            RecordServiceServer::new(Service(Arc::clone(api)))
-                .max_decoding_message_size(limit)
-                .max_encoding_message_size(limit),
-        )
-        .add_service(
-            AuditServiceServer::new(Service(Arc::clone(api))).max_encoding_message_size(limit),
-        )
-        .add_service(
-            SearchServiceServer::new(Service(Arc::clone(api))).max_encoding_message_size(limit),
-        )
-        .add_service(AccessServiceServer::new(Service(Arc::clone(api))))
-        .add_service(TokenServiceServer::new(Service(Arc::clone(api))))
-        .add_service(BackupServiceServer::new(Service(Arc::clone(api))))
-        .add_service(ErasureServiceServer::new(Service(Arc::clone(api))))
-        .add_service(GatewayServiceServer::new(Service(Arc::clone(api))))
-        .add_service(IssueServiceServer::new(Service(Arc::clone(api))))
-        .add_service(ReadServiceServer::new(Service(Arc::clone(api))))
-        .add_service(TenantServiceServer::new(Service(Arc::clone(api))))
-        .add_service(ClusterServiceServer::new(Service(Arc::clone(api))))
-        .add_service(KeyServiceServer::new(Service(Arc::clone(api))));
     match reflection {
-        Ok(reflection) => clients = clients.add_service(reflection),
-        Err(error) => tracing::error!(problem = %error, "gRPC reflection is unavailable"),
+        Ok(reflection) => {
+            routes.add_service(reflection.max_decoding_message_size(ANONYMOUS_MESSAGE_LEN_MAX))
+        }
+        Err(error) => {
+            tracing::error!(problem = %error, "gRPC reflection is unavailable");
+            routes
+        }
     }
-    clients
+}
+
+/// Returns the service of the peer port.
+fn peer_routes<E: Env>(api: &Arc<Api<E>>) -> Routes {
+    let service = PeerServiceServer::new(PeerApi::new(
+        api.cluster.env.clone(),
+        Arc::clone(&api.cluster.own.introductions),
+        Arc::new(PeerRequestHandler(Arc::clone(api))),
+        api.ledger.reader.clone(),
+        api.readiness.stopping.clone(),
+    ))
+    .max_decoding_message_size(PEER_MESSAGE_LEN_MAX)
+    .max_encoding_message_size(PEER_MESSAGE_LEN_MAX);
+    Routes::new(service)
 }
 
 /// Starts the three servers. Their tasks end when the node drains.
 pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Vec<Task> {
     let env = &api.cluster.env;
     let stopping = &api.readiness.stopping;
-    let (health_reporter, health) = tonic_health::server::health_reporter();
-    let clients = client_services(api).add_service(health);
+    let schema = Arc::new(Schema::new());
+    let intake = |routes, authorize, message_len_max| {
+        let api = Arc::clone(api);
+        let reject = move |error| api.reject(error);
+        let schema = Arc::clone(&schema);
+        Intake::new(routes, authorize, reject, schema, message_len_max).into_service()
+    };
 
-    let peer_service = PeerServiceServer::new(PeerApi::new(
-        env.clone(),
-        Arc::clone(&api.cluster.own.introductions),
-        Arc::new(PeerRequestHandler(Arc::clone(api))),
-        api.ledger.reader.clone(),
-        stopping.clone(),
-    ))
-    .max_decoding_message_size(PEER_MESSAGE_LEN_MAX)
-    .max_encoding_message_size(PEER_MESSAGE_LEN_MAX);
+    let (health_reporter, health) = tonic_health::server::health_reporter();
+    let health = health.max_decoding_message_size(ANONYMOUS_MESSAGE_LEN_MAX);
+    let client_api = Arc::clone(api);
+    let clients = intake(
+        client_routes(api).add_service(health),
+        Box::new(move |head| client_api.authorize_head(head)),
+        CLIENT_MESSAGE_LEN_MAX,
+    );
+    let client_server = Server::builder()
+        .http2_max_local_error_reset_streams(Some(STREAM_RESETS_MAX))
+        .max_concurrent_streams(CLIENT_STREAMS_MAX)
+        .http2_keepalive_interval(Some(PING_INTERVAL));
+
+    // A peer's session is in its message, so only its certificate can be checked this early.
+    let peers = intake(
+        peer_routes(api),
+        Box::new(|head| reject_client(&head.extensions.get().cloned().unwrap_or_default())),
+        PEER_MESSAGE_LEN_MAX,
+    );
     let peer_server = Server::builder()
+        .http2_max_local_error_reset_streams(Some(STREAM_RESETS_MAX))
         .initial_stream_window_size(WINDOW)
-        .initial_connection_window_size(2 * WINDOW)
-        .add_service(peer_service);
+        .initial_connection_window_size(2 * WINDOW);
 
     let client_stop = wait_for_stop(stopping.clone());
     let peer_stop = wait_for_stop(stopping.clone());
@@ -142,11 +177,12 @@ pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Ve
 
     vec![
         env.spawn("grpc", async move {
-            let served = clients.serve_with_incoming_shutdown(from_clients, client_stop);
+            let served =
+                client_server.serve_with_incoming_shutdown(clients, from_clients, client_stop);
             log_failure("client", client_closer.run(served).await);
         }),
         env.spawn("peers", async move {
-            let served = peer_server.serve_with_incoming_shutdown(from_peers, peer_stop);
+            let served = peer_server.serve_with_incoming_shutdown(peers, from_peers, peer_stop);
             log_failure("peer", peer_closer.run(served).await);
         }),
         env.spawn("http", async move {

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Genesis, reserved};
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::rules::{Item, Operation, RULES_V1, Stamp};
+use candor_ledger::rules::{Item, Operation, RULES_V1, Request, Stamp};
 use candor_ledger::time::Micros;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
@@ -36,6 +37,8 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const FRESH_MS: u64 = 30_000;
 /// The queue memory charged per operation in addition to its value: request, names and channels.
 const OPERATION_BYTES: u64 = 1_024;
+/// The queue memory charged for each value in a record's fields. 8 KiB of JSON can have thousands.
+const VALUE_BYTES: usize = 128;
 
 /// A handle for submitting operations to the proposer task.
 #[derive(Clone, Debug)]
@@ -136,7 +139,7 @@ impl Proposer {
     ) -> Result<Pending, SubmitError> {
         let is_write = !matches!(item, Item::Tick);
         let (precondition, refusal) = precondition.unzip();
-        let size = value.as_ref().map_or(0, Bytes::len);
+        let size = value.as_ref().map_or(0, Bytes::len) + record_values(&item) * VALUE_BYTES;
         let cost = OPERATION_BYTES.saturating_add(u64::try_from(size).unwrap_or(u64::MAX));
         let permits = u32::try_from(cost).map_err(|_| SubmitError::QueueFull)?;
         let bytes = Arc::clone(&self.bytes)
@@ -780,6 +783,25 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
         for reply in done.replies {
             let _ = reply.send(Err(error.clone()));
         }
+    }
+}
+
+/// Counts the values in the fields of a record, at every depth.
+fn record_values(item: &Item) -> usize {
+    fn count(value: &Value) -> usize {
+        1 + match value {
+            Value::Array(items) => items.iter().map(count).sum(),
+            Value::Object(members) => members.iter().map(|(_, value)| count(value)).sum(),
+            _ => 0,
+        }
+    }
+
+    match item {
+        Item::Client(Request {
+            operation: Operation::AddRecord(add),
+            ..
+        }) => add.record.iter().map(|(_, value)| count(value)).sum(),
+        _ => 0,
     }
 }
 

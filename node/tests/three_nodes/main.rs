@@ -13,6 +13,7 @@ mod aliases;
 mod clock;
 mod erasure;
 mod faults;
+mod intake;
 mod lag;
 mod members;
 mod nodes;

@@ -61,6 +61,8 @@ use candor_proto::raft_v1::ForwardRequest;
 use candor_proto::{error_domain, error_metadata, header};
 use prost::Message;
 use tokio::time::Instant;
+use tonic::codegen::http::request::Parts;
+use tonic::codegen::http::{Extensions, HeaderMap};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status};
 use tonic_types::StatusExt as _;
@@ -76,7 +78,7 @@ pub(crate) use self::health::{SealWatch, TokenFiles};
 use self::proofs::ProofBase;
 pub(crate) use self::rounds::Rounds;
 use self::submission::AppliedOperation;
-use crate::api::access::rights_for;
+use crate::api::access::{call_at, rights_for};
 use crate::api::directory::LocalDirectory;
 use crate::api::principal::{Principal, Quota};
 use crate::api::rates::RateLimiter;
@@ -416,7 +418,7 @@ impl<E: Env> Api<E> {
     }
 
     /// Counts and logs an error, and converts it to a status.
-    fn reject(&self, error: ApiError) -> Status {
+    pub(super) fn reject(&self, error: ApiError) -> Status {
         self.record_error(&error);
         self.with_remedy(error).into()
     }
@@ -431,14 +433,39 @@ impl<E: Env> Api<E> {
             .inc();
     }
 
-    /// Authorizes a request and determines its deadline.
-    fn admit<M>(&self, request: &Request<M>, method: &str, now: Instant) -> Result<Call, ApiError> {
-        let metadata = request.metadata();
-        let caller = request.extensions().get().cloned().unwrap_or_default();
-        let authorization = metadata
+    /// Authorizes a request before its body is read, and adds its principal to it. Other paths are
+    /// those of health and reflection, or do not exist.
+    pub(super) fn authorize_head(&self, head: &mut Parts) -> Result<(), Status> {
+        if let Some(method) = call_at(head.uri.path()) {
+            let principal = self
+                .authorize_call(method, &head.headers, &head.extensions)
+                .map_err(|error| self.reject(error))?;
+            head.extensions.insert(principal);
+        }
+        Ok(())
+    }
+
+    fn authorize_call(
+        &self,
+        method: &str,
+        headers: &HeaderMap,
+        extensions: &Extensions,
+    ) -> Result<Principal, ApiError> {
+        let caller = extensions.get().cloned().unwrap_or_default();
+        let authorization = headers
             .get(call::AUTHORIZATION)
             .and_then(|header| header.to_str().ok());
-        let principal = self.authorize(method, authorization, &caller)?;
+        self.authorize(method, authorization, &caller)
+    }
+
+    /// Determines a request's principal and deadline.
+    fn admit<M>(&self, request: &Request<M>, method: &str, now: Instant) -> Result<Call, ApiError> {
+        let metadata = request.metadata();
+        let principal = match request.extensions().get::<Principal>() {
+            Some(principal) => principal.clone(),
+            // Another program may serve these services without the node's intake.
+            None => self.authorize_call(method, metadata.as_ref(), request.extensions())?,
+        };
 
         let max_timeout = Duration::from_millis(self.limits.deadline_max_ms);
         Call::admit(metadata, principal, rights_for(method), now, max_timeout)?.limit_deadline(

@@ -19,6 +19,7 @@ pub use client::{Peers, Route, Source};
 pub use files::{FETCH_TIMEOUT, PAGE_BYTES, Page, SIZES_MAX, VALUES_MAX, ValueKey};
 pub use reports::Reports;
 pub use service::PeerApi;
+pub(crate) use sessions::reject_client;
 pub use sessions::{PeerHandler, Settled};
 
 use std::panic::{RefUnwindSafe, UnwindSafe};

@@ -190,7 +190,7 @@ impl<H: PeerHandler> Sessions<H> {
 }
 
 /// Rejects a caller with a client certificate.
-pub(super) fn reject_client(caller: &Caller) -> Result<(), Status> {
+pub(crate) fn reject_client(caller: &Caller) -> Result<(), Status> {
     require_node_certificate(caller.certificate.as_deref())
         .map_err(|error| log_rejection(caller, Status::permission_denied(error)))
 }

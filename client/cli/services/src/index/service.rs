@@ -79,6 +79,7 @@ pub(super) async fn serve(indexer: Arc<Indexer>, incoming: Incoming) {
 
     // No other timeout of the server runs before a connection's first bytes. Clients reconnect.
     let server = tonic::transport::Server::builder()
+        .http2_max_local_error_reset_streams(Some(candor_proto::STREAM_RESETS_MAX))
         .max_connection_age(CONNECTION_AGE_MAX)
         .max_connection_age_grace(sending::RESPONSE_TIMEOUT);
     if let Err(error) = server.serve_with_incoming(route, incoming).await {
