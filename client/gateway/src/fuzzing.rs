@@ -42,7 +42,7 @@ pub fn relay<'a>(
 /// Converts the body of a request to `/v1/ingest/records`.
 pub fn ingested_records(body: &[u8]) -> Result<Vec<PendingRecord>, String> {
     let policy = candor_client::PrivacyPolicy::default();
-    let mut warnings = std::collections::BTreeSet::new();
-    crate::ingest::records::parse(body, &policy, true, &mut warnings)
-        .map(|ingested| ingested.records)
+    let lines = crate::ingest::lines::Lines::read(body)?;
+    let lines: Vec<_> = lines.iter().collect();
+    crate::ingest::records::Converter::new(&policy, true).convert(&lines)
 }

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import time
 import unittest
 
+import httpx
 import litellm
 import yaml
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
@@ -61,6 +63,25 @@ class Ingest(SenderTest):
         asyncio.run(call())
         restart.join()
         self.assert_each_recorded_once("call_id")
+
+    def test_a_file_of_many_portions_is_recorded_whole_or_not_at_all(self) -> None:
+        # Parsed at once, these lines would take 350 MiB.
+        wide = {"features": [[]] * 1_500}
+        line = {"decision": self.run_id, "model": "m", **wide}
+        lines = [json.dumps({**line, "model_version": str(number)}) for number in range(COUNT)]
+        url = f"{self.gateway.url}/ingest/records"
+
+        invalid = httpx.post(url, content="\n".join([*lines, "7"]), timeout=300)
+        self.assertEqual(invalid.status_code, 400)
+        self.assertIn(f"record {COUNT + 1}", invalid.text)
+        self.gateway.wait_until_recorded()
+        self.assertEqual(self.recorded(), [])
+
+        without_model = json.dumps({"decision": f"{self.run_id}-other", "prediction": "declined"})
+        response = httpx.post(url, content="\n".join([*lines, without_model]), timeout=300)
+        (refused,) = response.json()["refused"]
+        self.assertIn(f"record {COUNT + 1} ", refused)
+        self.assert_each_recorded_once("model_version")
 
 
 if __name__ == "__main__":

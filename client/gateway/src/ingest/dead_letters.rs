@@ -13,8 +13,9 @@ pub(super) const KIND: &str = "unfit";
 /// The longest description. A problem may quote the value that it is about.
 const MAX_CHARS: usize = 500;
 
-/// Describes each invalid record by its position from 1, its subject and its problems.
-pub(super) fn describe(client: &Client, records: &[PendingRecord]) -> Vec<String> {
+/// Describes each invalid record by its position from 1, its subject and its problems. The request
+/// has `earlier` records before these.
+pub(super) fn describe(client: &Client, records: &[PendingRecord], earlier: usize) -> Vec<String> {
     let describe = |(record, number): (&PendingRecord, usize)| {
         let problem = find_problem(client, record)?;
         let subject = &record.subject;
@@ -27,7 +28,11 @@ pub(super) fn describe(client: &Client, records: &[PendingRecord]) -> Vec<String
         let text: String = text.chars().take(MAX_CHARS).collect();
         Some(escaped(&text).to_string())
     };
-    records.iter().zip(1..).filter_map(describe).collect()
+    records
+        .iter()
+        .zip(earlier + 1..)
+        .filter_map(describe)
+        .collect()
 }
 
 fn find_problem(client: &Client, record: &PendingRecord) -> Option<String> {

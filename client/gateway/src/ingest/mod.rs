@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
@@ -19,15 +20,17 @@ use crate::api_error::{ApiError, ErrorCode};
 use crate::gateway::Gateway;
 use crate::journal::PendingRecord;
 use crate::providers::Api;
-use crate::proxy::body::{decompress, read_body, reserve_for_parsing};
+use crate::proxy::body::{decompress, read_body, reserve_for_parsing, take_parsing_memory};
 use crate::proxy::parse_cost;
 
 mod call_line;
 mod dead_letters;
+pub(crate) mod lines;
 mod litellm;
 mod otlp;
 pub(crate) mod records;
 
+use lines::Lines;
 pub(crate) use otlp::Signal;
 pub(crate) use otlp::errors::{error_as_status, http_error_as_status};
 use otlp::grpc;
@@ -35,6 +38,8 @@ use otlp::{ConversionContext, Encoding};
 
 /// The most rejected items that a response describes.
 const MAX_DESCRIBED: usize = 100;
+
+const NOT_OBJECTS: &str = "expected a JSON object, an array of objects or JSON Lines";
 
 /// The authenticated actor of an ingestion request, as a request extension.
 #[derive(Clone)]
@@ -100,36 +105,67 @@ async fn ingest_otlp(
 /// Handles `POST /v1/ingest/litellm`.
 pub(crate) async fn litellm(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
     let parse = |body: &[u8]| litellm::parse(body, gateway.config.store_ingested_content);
-    json_response(
-        ingest(
-            &gateway,
-            "litellm",
-            request,
-            Transport::Http,
-            parse_cost::of_json,
-            parse,
-        )
-        .await,
-        &BTreeSet::new(),
+    let cost_of = parse_cost::of_json;
+    let result = ingest(
+        &gateway,
+        "litellm",
+        request,
+        Transport::Http,
+        cost_of,
+        parse,
     )
+    .await;
+    result
+        .map(|ingested| json_response(&shortened(&ingested.rejected), &BTreeSet::new()))
+        .into_response()
 }
 
 /// Handles `POST /v1/ingest/records`.
 pub(crate) async fn records(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
+    ingest_lines(&gateway, request).await.into_response()
+}
+
+/// Converts and journals a request's lines, one portion at a time. If the journal fails midway, the
+/// sender repeats the request, and the earlier portions are duplicates.
+async fn ingest_lines(gateway: &Gateway, request: Request) -> Result<Response, ApiError> {
+    let (parts, body) = request.into_parts();
+    let body = read_body(gateway, Api::Other, &parts.headers, body).await?;
+    let (body, encoding) = payload(&parts.headers, body, Transport::Http)?;
+
+    // An invalid body leaves no record, so all of it is checked first.
+    let len = encoding.is_none().then_some(body.len());
+    let check = || {
+        let body = decompressed(gateway, body, encoding)?;
+        let lines = Lines::read(&body).map_err(invalid_body)?;
+        let memory = take_parsing_memory(gateway, Api::Other, lines.cost())?;
+        records::check(lines.iter()).map_err(invalid_body)?;
+        Ok::<_, ApiError>((lines, (body, memory)))
+    };
+    let (lines, _memory) = gateway.workers.run(len, check).await?;
+
     let policy = gateway.client.privacy_policy();
-    let mut warnings = BTreeSet::new();
-    let reads_calls = gateway.config.ingest_lines_as_calls;
-    let parse = |body: &[u8]| records::parse(body, policy, reads_calls, &mut warnings);
-    let result = ingest(
-        &gateway,
-        "records",
-        request,
-        Transport::Http,
-        parse_cost::of_lines,
-        parse,
-    )
-    .await;
-    json_response(result, &warnings)
+    let mut converter = records::Converter::new(policy, gateway.config.ingest_lines_as_calls);
+    let mut recorded = 0;
+    let mut refused = Vec::new();
+    let mut refused_count = 0;
+    for portion in lines.portions() {
+        let convert = || {
+            let mut records = converter.convert(&portion).map_err(invalid_body)?;
+            name_sender(&mut records, &parts);
+            let invalid = dead_letters::describe(&gateway.client, &records, recorded);
+            Ok::<_, ApiError>((records, invalid))
+        };
+        let (records, invalid) = gateway.workers.run(len, convert).await?;
+
+        recorded += records.len();
+        refused_count += invalid.len();
+        refused.extend(invalid);
+        refused.truncate(MAX_DESCRIBED);
+        gateway.ingest("records", records).await?;
+    }
+
+    refused.extend(count_of_others(refused_count));
+    Ok(json_response(&refused, &converter.warnings))
 }
 
 /// Parses a request and writes its records to the journal.
@@ -144,25 +180,15 @@ async fn ingest(
     let (parts, body) = request.into_parts();
     let body = read_body(gateway, Api::Other, &parts.headers, body).await?;
     let (body, encoding) = payload(&parts.headers, body, transport)?;
-    let sender = parts
-        .extensions
-        .get()
-        .and_then(|Sender(actor)| actor.as_deref());
 
     let len = encoding.is_none().then_some(body.len());
     let convert = || {
-        let body = match encoding {
-            Some(encoding) => decompress(gateway, Api::Other, encoding, body)?,
-            None => body,
-        };
+        let body = decompressed(gateway, body, encoding)?;
         let body = reserve_for_parsing(gateway, Api::Other, body, cost_of)?;
-        let invalid = |message| ApiError::new(Api::Other, ErrorCode::InvalidBody, message);
-        let mut ingested = parse(&body).map_err(invalid)?;
-        for record in &mut ingested.records {
-            name_sender(record, sender);
-        }
+        let mut ingested = parse(&body).map_err(invalid_body)?;
+        name_sender(&mut ingested.records, &parts);
 
-        let invalid = dead_letters::describe(&gateway.client, &ingested.records);
+        let invalid = dead_letters::describe(&gateway.client, &ingested.records, 0);
         ingested.rejected.extend(invalid);
         Ok::<_, ApiError>((ingested, body))
     };
@@ -192,16 +218,23 @@ fn span_batches(records: Vec<PendingRecord>) -> Vec<Vec<PendingRecord>> {
 }
 
 /// Sets `gateway_caller`. Only the gateway may, so a sender's own value never stays.
-fn name_sender(record: &mut PendingRecord, sender: Option<&str>) {
+fn name_sender(records: &mut [PendingRecord], request: &Parts) {
     const FIELD: &str = "gateway_caller";
-    if (sender.is_some() || record.record.contains(FIELD))
-        && let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(&record.record)
-    {
-        fields.remove(FIELD);
-        if let Some(actor) = sender {
-            fields.insert(FIELD.to_owned(), actor.into());
+    let sender = request
+        .extensions
+        .get()
+        .and_then(|Sender(actor)| actor.as_deref());
+
+    for record in records {
+        if (sender.is_some() || record.record.contains(FIELD))
+            && let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(&record.record)
+        {
+            fields.remove(FIELD);
+            if let Some(actor) = sender {
+                fields.insert(FIELD.to_owned(), actor.into());
+            }
+            record.record = Value::Object(fields).to_string();
         }
-        record.record = Value::Object(fields).to_string();
     }
 }
 
@@ -214,8 +247,7 @@ fn payload(
     Ok(match transport {
         Transport::Http => (body, headers.get(header::CONTENT_ENCODING)),
         Transport::Grpc => {
-            let invalid = |message| ApiError::new(Api::Other, ErrorCode::InvalidBody, message);
-            let (message, is_compressed) = grpc::message(&body).map_err(invalid)?;
+            let (message, is_compressed) = grpc::message(&body).map_err(invalid_body)?;
             if is_compressed {
                 (message, headers.get("grpc-encoding"))
             } else {
@@ -225,40 +257,51 @@ fn payload(
     })
 }
 
-fn json_response(result: Result<ParsedBatch, ApiError>, warnings: &BTreeSet<String>) -> Response {
-    match result {
-        Ok(ingested) => {
-            let refused = shortened(&ingested.rejected);
-            let body = if warnings.is_empty() {
-                json!({ "refused": refused }).to_string()
-            } else {
-                json!({ "refused": refused, "warnings": warnings }).to_string()
-            };
-            ([(header::CONTENT_TYPE, "application/json")], body).into_response()
-        }
-        Err(api_error) => api_error.into_response(),
+fn decompressed(
+    gateway: &Gateway,
+    body: Bytes,
+    encoding: Option<&HeaderValue>,
+) -> Result<Bytes, ApiError> {
+    match encoding {
+        Some(encoding) => decompress(gateway, Api::Other, encoding, body),
+        None => Ok(body),
     }
+}
+
+fn invalid_body(message: impl Into<String>) -> ApiError {
+    ApiError::new(Api::Other, ErrorCode::InvalidBody, message)
+}
+
+fn json_response(refused: &[String], warnings: &BTreeSet<String>) -> Response {
+    let body = if warnings.is_empty() {
+        json!({ "refused": refused })
+    } else {
+        json!({ "refused": refused, "warnings": warnings })
+    };
+    (
+        [(header::CONTENT_TYPE, "application/json")],
+        body.to_string(),
+    )
+        .into_response()
 }
 
 /// Returns the first reasons, and the number of the others.
 fn shortened(reasons: &[String]) -> Vec<String> {
-    let mut lines: Vec<_> = reasons.iter().take(MAX_DESCRIBED).cloned().collect();
-    if reasons.len() > MAX_DESCRIBED {
-        lines.push(format!("and {} more", reasons.len() - MAX_DESCRIBED));
-    }
-    lines
+    let first = reasons.iter().take(MAX_DESCRIBED).cloned();
+    first.chain(count_of_others(reasons.len())).collect()
+}
+
+/// Returns the line that stands for the reasons that a response has no room for.
+fn count_of_others(reasons: usize) -> Option<String> {
+    (reasons > MAX_DESCRIBED).then(|| format!("and {} more", reasons - MAX_DESCRIBED))
 }
 
 /// Parses JSON objects given as a single object, an array or JSON Lines.
 fn objects(body: &[u8]) -> Result<Vec<Map<String, Value>>, String> {
     let text = candor_ledger::text::read(body).map_err(|error| error.to_string())?;
-    parse_objects(&text)
-}
-
-fn parse_objects(text: &str) -> Result<Vec<Map<String, Value>>, String> {
     let mut objects = Vec::new();
     // A float would round long ids.
-    let text = candor_records::json::quote_long_numbers(text);
+    let text = candor_records::json::quote_long_numbers(&text);
     for value in serde_json::Deserializer::from_str(&text).into_iter::<Value>() {
         let items = match value.map_err(|error| format!("invalid JSON: {error}"))? {
             Value::Array(items) => items,
@@ -269,11 +312,7 @@ fn parse_objects(text: &str) -> Result<Vec<Map<String, Value>>, String> {
                 Value::Object(object) => objects.push(object),
                 // LiteLLM sends `null` for a call that it could not serialize.
                 Value::Null => {}
-                _ => {
-                    return Err(
-                        "expected a JSON object, an array of objects or JSON Lines".to_owned()
-                    );
-                }
+                _ => return Err(NOT_OBJECTS.to_owned()),
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Converts the JSON objects that log shippers such as Fluent Bit send.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
+use std::hash::BuildHasher as _;
 
 use candor_client::{NewRecord, ParsedRecord};
 use candor_ledger::rules::privileged;
@@ -11,12 +12,9 @@ use candor_records::{
     Columns, Mapper, Mapping, apply_aliases, is_subject_column, is_time_column, persons, schema_of,
     typed,
 };
-use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
-use super::{
-    ParsedBatch, call_line, content, dead_letters, derived_subject, digest, parse_objects,
-};
+use super::{NOT_OBJECTS, call_line, content, dead_letters, derived_subject, digest};
 use crate::journal::PendingRecord;
 
 /// The field in which Fluent Bit puts the time at which it read a line.
@@ -28,48 +26,77 @@ const RAW_LINE_FIELD: &str = "log";
 const IDENTICAL_LINES: &str = "identical lines are recorded once: if they are separate events, give \
     each an ID or a more precise time";
 
-/// Converts the lines of a request, and adds what their sender should know to `warnings`.
-/// `reads_calls` is the setting `ingest_lines_as_calls`.
-pub(crate) fn parse(
-    body: &[u8],
-    policy: &PrivacyPolicy,
+/// The most warnings of one request. Each line may name another field.
+const WARNINGS_MAX: usize = 1_000;
+
+/// Converts the lines of one request.
+pub(crate) struct Converter<'a> {
+    policy: &'a PrivacyPolicy,
+    /// The setting `ingest_lines_as_calls`.
     reads_calls: bool,
-    warnings: &mut BTreeSet<String>,
-) -> Result<ParsedBatch, String> {
-    let text = candor_ledger::text::read(body).map_err(|error| error.to_string())?;
-    let lines = parse_objects(&text)?.into_iter().zip(exact_lines(&text)?);
-    let records: Vec<_> = lines
-        .map(|(line, given)| convert_line(line, given, policy, reads_calls, warnings))
-        .collect();
-
-    // The fields include the digest of the whole line.
-    let distinct: BTreeSet<_> = records.iter().map(|record| &record.record).collect();
-    if distinct.len() < records.len() {
-        warnings.insert(IDENTICAL_LINES.to_owned());
-    }
-
-    Ok(ParsedBatch {
-        records,
-        rejected: Vec::new(),
-    })
+    /// The hashes of the records so far.
+    seen: HashSet<u64>,
+    /// What the sender should know.
+    pub(super) warnings: BTreeSet<String>,
 }
 
-/// Returns the objects that [`parse_objects`] does, with their numbers as they were written.
-fn exact_lines(text: &str) -> Result<Vec<ExactMembers>, String> {
-    let mut lines = Vec::new();
-    for raw in serde_json::Deserializer::from_str(text).into_iter::<&RawValue>() {
-        let value = raw.ok().and_then(|raw| Exact::parse(raw.get()));
-        let items = match value.ok_or("invalid JSON")? {
-            Exact::Array(items) => items,
-            single => vec![single],
-        };
-        for item in items {
-            if let Exact::Object(members) = item {
-                lines.push(members);
-            }
+impl<'a> Converter<'a> {
+    pub(crate) fn new(policy: &'a PrivacyPolicy, reads_calls: bool) -> Self {
+        Self {
+            policy,
+            reads_calls,
+            seen: HashSet::new(),
+            warnings: BTreeSet::new(),
         }
     }
-    Ok(lines)
+
+    /// Converts the next lines. It fails only for a line that [`check`] refuses.
+    pub(crate) fn convert(&mut self, lines: &[&str]) -> Result<Vec<PendingRecord>, String> {
+        let mut records = Vec::with_capacity(lines.len());
+        for text in lines {
+            let (line, given) = parse_line(text)?;
+            let record = convert_line(
+                line,
+                given,
+                self.policy,
+                self.reads_calls,
+                &mut self.warnings,
+            );
+
+            // The fields include the digest of the whole line.
+            let hash = self.seen.hasher().hash_one(&record.record);
+            if !self.seen.insert(hash) {
+                self.warnings.insert(IDENTICAL_LINES.to_owned());
+            }
+            records.push(record);
+        }
+
+        while self.warnings.len() > WARNINGS_MAX {
+            self.warnings.pop_last();
+        }
+        Ok(records)
+    }
+}
+
+/// Checks that lines can be converted, and names the first that cannot by its position from 1.
+pub(super) fn check<'a>(lines: impl Iterator<Item = &'a str>) -> Result<(), String> {
+    for (line, number) in lines.zip(1_usize..) {
+        parse_line(line).map_err(|problem| format!("{problem} (in record {number})"))?;
+    }
+    Ok(())
+}
+
+/// Parses a line with its fractions rounded, and again with its numbers as they were written.
+fn parse_line(text: &str) -> Result<(Map<String, Value>, ExactMembers), String> {
+    if !text.starts_with('{') {
+        return Err(NOT_OBJECTS.to_owned());
+    }
+
+    // A float would round long ids.
+    let line = serde_json::from_str(&json::quote_long_numbers(text))
+        .map_err(|error| format!("invalid JSON: {error}"))?;
+    let given = Exact::parse_members(text).ok_or("invalid JSON")?;
+    Ok((line, given))
 }
 
 /// Converts a line. Every release has computed its `source_id` from `line`, whose fractions are
@@ -200,16 +227,29 @@ fn parse_columns(text: &str) -> Result<Columns, String> {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
     use super::*;
+    use crate::ingest::lines::Lines;
+
+    fn convert(body: &str) -> (Vec<PendingRecord>, BTreeSet<String>) {
+        let policy = PrivacyPolicy::default();
+        let mut converter = Converter::new(&policy, true);
+        let lines = Lines::read(body.as_bytes()).unwrap();
+
+        // Each line is a portion of its own.
+        let portions = lines.iter().map(|line| converter.convert(&[line]).unwrap());
+        (portions.flatten().collect(), converter.warnings)
+    }
 
     fn records(body: &str) -> Vec<PendingRecord> {
-        parse(
-            body.as_bytes(),
-            &PrivacyPolicy::default(),
-            true,
-            &mut BTreeSet::new(),
-        )
-        .unwrap()
-        .records
+        convert(body).0
+    }
+
+    #[test]
+    fn a_line_that_cannot_be_converted_is_found_before_any_is() {
+        for line in ["7", "[{}]", r#"{"a": "\ud800"}"#, r#"{"a": 1e999}"#] {
+            let lines = Lines::read(format!("[{{}}, {line}]").as_bytes()).unwrap();
+            let error = check(lines.iter()).unwrap_err();
+            assert!(error.ends_with("(in record 2)"), "{error}");
+        }
     }
 
     #[test]
@@ -254,14 +294,7 @@ mod tests {
     fn the_sender_of_identical_lines_is_warned() {
         for (second, is_warned) in [("GET /", true), ("GET /other", false)] {
             let body = json!([{ "log": "GET /" }, { "log": second }]).to_string();
-            let mut warnings = BTreeSet::new();
-            parse(
-                body.as_bytes(),
-                &PrivacyPolicy::default(),
-                true,
-                &mut warnings,
-            )
-            .unwrap();
+            let (_, warnings) = convert(&body);
             assert_eq!(warnings.contains(IDENTICAL_LINES), is_warned);
         }
     }

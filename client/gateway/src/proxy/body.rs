@@ -135,7 +135,19 @@ pub(crate) fn reserve_for_parsing(
     body: Bytes,
     cost_of: fn(&[u8]) -> usize,
 ) -> Result<Bytes, ApiError> {
-    let cost = cost_of(&body);
+    let permit = take_parsing_memory(gateway, api, cost_of(&body))?;
+    Ok(Bytes::from_owner(Reserved {
+        body,
+        _permit: permit,
+    }))
+}
+
+/// Takes this much of the memory for parsing, if one request may.
+pub(crate) fn take_parsing_memory(
+    gateway: &Gateway,
+    api: Api,
+    cost: usize,
+) -> Result<OwnedSemaphorePermit, ApiError> {
     let limit = parse_bytes_max(gateway.config.max_body_bytes);
     if cost > limit {
         let message = format!(
@@ -148,10 +160,7 @@ pub(crate) fn reserve_for_parsing(
     }
 
     let permit = gateway.parsing.take(cost, cost);
-    Ok(Bytes::from_owner(Reserved {
-        body,
-        _permit: permit.ok_or_else(|| memory_is_full(api))?,
-    }))
+    permit.ok_or_else(|| memory_is_full(api))
 }
 
 /// Responds with an error to a request whose body has not been read.
