@@ -49,7 +49,7 @@ pub fn of(entry: &Entry) -> Vec<String> {
     let mut names = match (&entry.body, occurred(entry)) {
         (Body::RecordAdd(_) | Body::Write(_), Some(time)) => SPAN_HOURS
             .map(|hours| span(hours, time.0 / HOUR_MICROS))
-            .to_vec(),
+            .into(),
         (_, Some(_)) => Vec::new(),
         (_, None) => vec![UNKNOWN_TIME.to_owned()],
     };

@@ -150,6 +150,10 @@ impl PreparedSet {
 
     /// Returns the fingerprints at these positions of [`Self::names`] that are under earlier keys.
     pub(super) fn earlier_among(&self, positions: &[u32]) -> BTreeSet<Fingerprint> {
+        if positions.is_empty() {
+            return BTreeSet::new();
+        }
+
         let own = self.item.fields.fingerprint();
         let names = (0..).zip(self.names()).skip(self.plain.guards.len());
         names

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use candor_ledger::entry::{Attestation, Body, Entry, Model, Op, Revocation, SupersedeBy, Write};
+use candor_ledger::entry::{
+    Attestation, Body, Entry, Model, Op, Revocation, Subject, SupersedeBy, Write,
+};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_proto::audit_v1::{Refused, ResultState};
 use candor_proto::cache_v1::set_result::Outcome;
@@ -28,8 +30,12 @@ pub(crate) fn verify_set(
     match &result.outcome {
         Some(Outcome::Written(written)) => {
             let write = check_write(item, &own.entry, written)?;
+            // The fields are as sent, and the subject was computed from those.
+            let Subject::Fingerprint(fingerprint) = own.entry.subject else {
+                return Err(unexpected_operation("cache.write", &own.entry).into());
+            };
             Ok(Attested {
-                fingerprint: write.fields.fingerprint(),
+                fingerprint,
                 version: write.version,
                 renewed: written.renewed,
                 expires: own.entry.time.plus_millis(write.ttl_ms),

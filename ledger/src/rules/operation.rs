@@ -4,7 +4,7 @@ use core::fmt;
 
 use std::collections::BTreeMap;
 
-use candor_verify::canonical::{Object, TEXT_LEN_USUAL, Value};
+use candor_verify::canonical::{Object, ObjectView, TEXT_LEN_USUAL};
 use candor_verify::digest::sha3_256;
 use candor_verify::entry::{
     self, ATTEST_SIGNATURE_LEN, Attestation, Body, Content, Genesis, KeysChange, LOG_ACTOR,
@@ -552,17 +552,15 @@ pub(super) fn request_digest(
     subject: &Subject,
     body: &Body,
 ) -> [u8; 32] {
-    let object = Object::from([
-        ("actor", actor.into()),
-        ("args", Value::Null),
-        ("op", body.op().as_str().into()),
-        ("subject", subject.to_string().into()),
-        ("tenant", tenant.into()),
-    ]);
+    let mut view = ObjectView::new()
+        .with("actor", actor)
+        .with("args", body.view_without(&["request", "version"]))
+        .with("op", body.op().as_str())
+        .with("subject", subject.to_string())
+        .with("tenant", tenant);
 
-    let args = |out: &mut String| body.write_without(&["request", "version"], out);
     let mut text = String::with_capacity(TEXT_LEN_USUAL);
-    object.write_with("args", args, &mut text);
+    view.write(&mut text);
     sha3_256(text.as_bytes())
 }
 

@@ -124,9 +124,15 @@ impl<'a, V: StateView> Transaction<'a, V> {
         let (entry, encoded) = self.compose(author, before, body);
         check_form(&entry, &encoded)?;
 
+        // The subject of a write was computed from its fields.
+        let fingerprint = match (&entry.body, &entry.subject) {
+            (Body::Write(_), Subject::Fingerprint(fingerprint)) => Some(*fingerprint),
+            _ => None,
+        };
         let digests = Digests {
+            head: ChainHash::of(&encoded),
+            fingerprint,
             request,
-            ..Digests::from_chain_hash(ChainHash::of(&encoded))
         };
         let Effects { edits, response } =
             advance(&self.view, &mut self.log, &entry, &digests, &self.context)?;

@@ -6,7 +6,7 @@ use super::EntryError;
 use super::fields::{Fields, base64, int, sha3};
 use super::subject::{Model, Subject};
 use super::write::SemanticMatch;
-use crate::format::canonical::{Object, Value};
+use crate::format::canonical::{Object, ObjectView, Value};
 use crate::format::fingerprint::Fingerprint;
 use crate::format::ids::{Seq, TreeSize};
 use crate::format::text;
@@ -199,12 +199,11 @@ impl ReadAsOf {
 
 impl ReadHit {
     pub(super) fn to_object(&self) -> Object {
-        let object = Object::from([
-            ("output_hash", sha3(&self.output_hash)),
-            ("version", int(self.version)),
-            ("write_seq", int(self.write_seq.0)),
-        ]);
-        object.and(SemanticMatch::optional_members(self.semantic.as_ref()))
+        let view = ObjectView::new()
+            .with("output_hash", sha3(&self.output_hash))
+            .with("version", int(self.version))
+            .with("write_seq", int(self.write_seq.0));
+        SemanticMatch::add_to(view, self.semantic.as_ref()).into_object()
     }
 
     pub(super) fn read(fields: &mut Fields) -> Result<Self, EntryError> {

@@ -16,8 +16,8 @@
 //! This module checks only an entry's format. `candor_ledger::rules` decides whether an entry is
 //! allowed at its position in the ledger.
 
-use crate::format::canonical::{self, JsonError, Object, Value};
-use crate::format::digest::ChainHash;
+use crate::format::canonical::{self, JsonError, Object, ObjectView, Value, ValueView};
+use crate::format::digest::{ChainHash, TaggedDigest};
 use crate::format::ids::{RequestId, Seq};
 use crate::format::time::Micros;
 
@@ -202,25 +202,23 @@ impl Entry {
     pub fn encode(&self) -> Vec<u8> {
         let request_id = self.request_id.map(|id| id.to_string().into());
         let subject_prev = self.subject_prev.map(|seq| fields::int(seq.0));
-        let object = Object::from([
-            ("actor", self.actor.as_str().into()),
-            // A placeholder: the body is written straight into the text below.
-            ("body", Value::Null),
-            ("n", fields::int(self.n)),
-            ("nonce", self.nonce.to_text().into()),
-            ("op", self.op().as_str().into()),
-            ("prev", self.prev.to_string().into()),
-            ("request_id", request_id.unwrap_or(Value::Null)),
-            ("seq", fields::int(self.seq.0)),
-            ("subject", self.subject.to_string().into()),
-            ("subject_prev", subject_prev.unwrap_or(Value::Null)),
-            ("tenant", self.tenant.as_str().into()),
-            ("time", self.time.to_string().into()),
-            ("v", ENTRY_VERSION.into()),
-        ]);
+        let mut view = ObjectView::new()
+            .with("actor", self.actor.as_str())
+            .with("body", self.body.view_without(&[]))
+            .with("n", fields::int(self.n))
+            .with("nonce", self.nonce.to_text())
+            .with("op", self.op().as_str())
+            .with("prev", TaggedDigest::sha3(self.prev.0))
+            .with("request_id", request_id.unwrap_or(Value::Null))
+            .with("seq", fields::int(self.seq.0))
+            .with("subject", self.subject.to_string())
+            .with("subject_prev", subject_prev.unwrap_or(Value::Null))
+            .with("tenant", self.tenant.as_str())
+            .with("time", self.time.to_string())
+            .with("v", Value::from(ENTRY_VERSION));
 
         let mut text = String::with_capacity(canonical::TEXT_LEN_USUAL);
-        object.write_with("body", |out| self.body.write_without(&[], out), &mut text);
+        view.write(&mut text);
         text.into_bytes()
     }
 
@@ -343,7 +341,7 @@ impl Body {
             Self::ReadAsOf(body) => body.to_object(),
             Self::ReadHit(body) => body.to_object(),
             Self::ReadMiss(body) => body.to_object(),
-            Self::RecordAdd(body) => body.to_object(),
+            Self::RecordAdd(body) => body.view().into_object(),
             Self::RecordRead(body) => body.to_object(),
             Self::Refused(body) => body.to_object(),
             Self::Reinstate(body) | Self::Revoke(body) => body.to_object(),
@@ -351,7 +349,7 @@ impl Body {
             Self::Seal(body) => body.to_object(),
             Self::Supersede(body) => body.to_object(),
             Self::Verify(body) => body.to_object(),
-            Self::Write(body) => body.to_object(),
+            Self::Write(body) => body.view().into_object(),
             Self::WriteConflict(body) => body.to_object(),
         }
     }
@@ -359,18 +357,23 @@ impl Body {
     /// Appends the canonical form of [`Body::to_object`] without some of its keys.
     #[doc(hidden)]
     pub fn write_without(&self, keys: &[&str], out: &mut String) {
-        // A record can be large, so it is written in place instead of being cloned.
-        let (mut object, record) = match self {
-            Self::RecordAdd(body) => (body.to_object_with(Value::Null), Some(&body.record)),
-            other => (other.to_object(), None),
-        };
-        for key in keys {
-            object.remove(key);
-        }
+        self.view_without(keys).write(out);
+    }
 
-        match record {
-            Some(record) => object.write_with("record", |out| record.write(out), out),
-            None => object.write(out),
+    /// Returns [`Body::to_object`] without some of its keys. Records and writes are large and
+    /// frequent, so their members are borrowed.
+    #[doc(hidden)]
+    pub fn view_without(&self, keys: &[&str]) -> ValueView<'_> {
+        match self {
+            Self::RecordAdd(body) => body.view().without(keys).into(),
+            Self::Write(body) => body.view().without(keys).into(),
+            other => {
+                let mut object = other.to_object();
+                for key in keys {
+                    object.remove(key);
+                }
+                Value::Object(object).into()
+            }
         }
     }
 

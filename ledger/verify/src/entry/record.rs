@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use super::EntryError;
 use super::fields::{Fields, int, sha3};
 use super::write::read_media_type;
-use crate::format::canonical::{Object, Value};
+use crate::format::canonical::{Object, ObjectView, Value};
+use crate::format::digest::TaggedDigest;
 use crate::format::fingerprint::name_problem;
 use crate::format::ids::Seq;
 
@@ -70,25 +71,18 @@ pub struct Erase {
 }
 
 impl RecordAdd {
-    pub(super) fn to_object(&self) -> Object {
-        self.to_object_with(self.record.clone().into())
-    }
+    pub(super) fn view(&self) -> ObjectView<'_> {
+        let mut contents = ObjectView::new();
+        for (role, content) in &self.content {
+            contents = contents.with(role, content.view());
+        }
 
-    pub(super) fn to_object_with(&self, record: Value) -> Object {
-        let content: Object = self
-            .content
-            .iter()
-            .map(|(role, content)| (role.clone(), content.to_object().into()))
-            .collect();
-        let content = (!content.is_empty()).then_some(Value::Object(content));
-
-        Object::from([
-            ("kind", self.kind.as_str().into()),
-            ("record", record),
-            ("request", sha3(&self.request)),
-            ("schema", self.schema.as_str().into()),
-        ])
-        .with("content", content)
+        ObjectView::new()
+            .with_some("content", (!self.content.is_empty()).then_some(contents))
+            .with("kind", self.kind.as_str())
+            .with("record", &self.record)
+            .with("request", TaggedDigest::sha3(self.request))
+            .with("schema", self.schema.as_str())
     }
 
     pub(super) fn read(fields: &mut Fields) -> Result<Self, EntryError> {
@@ -105,12 +99,11 @@ impl RecordAdd {
 }
 
 impl Content {
-    fn to_object(&self) -> Object {
-        Object::from([
-            ("digest", sha3(&self.digest)),
-            ("len", int(self.len)),
-            ("media_type", self.media_type.as_str().into()),
-        ])
+    fn view(&self) -> ObjectView<'_> {
+        ObjectView::new()
+            .with("digest", TaggedDigest::sha3(self.digest))
+            .with("len", int(self.len))
+            .with("media_type", self.media_type.as_str())
     }
 
     fn read(mut fields: Fields) -> Result<Self, EntryError> {

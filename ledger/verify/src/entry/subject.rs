@@ -92,7 +92,11 @@ impl fmt::Display for Model {
 /// Escapes an id, name or version for use in a subject.
 #[doc(hidden)]
 pub fn escape(part: &str) -> String {
-    part.replace('%', "%25").replace('/', "%2F")
+    if part.contains(['%', '/']) {
+        part.replace('%', "%25").replace('/', "%2F")
+    } else {
+        part.to_owned()
+    }
 }
 
 fn parse_part(text: &str) -> Option<String> {

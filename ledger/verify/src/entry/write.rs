@@ -1,8 +1,8 @@
 //! The body of `cache.write`, and the metadata that a client sends with a result.
 
 use super::EntryError;
-use super::fields::{Fields, int, sha3};
-use crate::format::canonical::{Object, Value};
+use super::fields::{Fields, int};
+use crate::format::canonical::{ObjectView, Value};
 use crate::format::decimal::Decimal;
 use crate::format::digest::TaggedDigest;
 use crate::format::fingerprint::{FingerprintFields, Pattern, name_problem, not_a_string};
@@ -66,20 +66,19 @@ pub struct SemanticMatch {
 }
 
 impl Write {
-    pub(super) fn to_object(&self) -> Object {
-        let accepted = Object::from([
-            ("media_type", self.media_type.as_str().into()),
-            ("output_hash", sha3(&self.output_hash)),
-            ("output_len", int(self.output_len)),
-            ("pattern", self.fields.pattern().as_str().into()),
-            ("request", sha3(&self.request)),
-            ("ttl_ms", int(self.ttl_ms)),
-            ("version", int(self.version)),
-        ]);
-        let semantic = SemanticMatch::optional_members(self.semantic.as_ref());
-        let fields = self.fields.to_object();
-        let metadata = self.told.to_object();
-        fields.and(accepted).and(metadata).and(semantic)
+    pub(super) fn view(&self) -> ObjectView<'_> {
+        let mut view = ObjectView::new()
+            .with("media_type", self.media_type.as_str())
+            .with("output_hash", TaggedDigest::sha3(self.output_hash))
+            .with("output_len", int(self.output_len))
+            .with("pattern", self.fields.pattern().as_str())
+            .with("request", TaggedDigest::sha3(self.request))
+            .with("ttl_ms", int(self.ttl_ms))
+            .with("version", int(self.version));
+        for (name, value) in self.fields.fields() {
+            view = view.with(name, value);
+        }
+        SemanticMatch::add_to(self.told.add_to(view), self.semantic.as_ref())
     }
 
     pub(super) fn read(fields: &mut Fields) -> Result<Self, EntryError> {
@@ -109,19 +108,17 @@ impl Write {
 }
 
 impl Metadata {
-    /// Returns the fields that are set, as members of the body.
-    pub(crate) fn to_object(&self) -> Object {
-        let text = |text: &Option<String>| text.as_deref().map(Value::from);
-        let digest = |digest: Option<TaggedDigest>| digest.map(|digest| digest.to_string().into());
-        Object::new()
-            .with("decision", text(&self.decision))
-            .with("input_tokens", self.input_tokens.map(int))
-            .with("latency_ms", self.latency_ms.map(int))
-            .with("model_checksum", digest(self.model_checksum))
-            .with("observed_model_version", text(&self.observed_model_version))
-            .with("output_tokens", self.output_tokens.map(int))
-            .with("person", digest(self.person))
-            .with("trace_id", text(&self.trace_id))
+    /// Adds the fields that are set to the members of the body.
+    fn add_to<'a>(&'a self, body: ObjectView<'a>) -> ObjectView<'a> {
+        let observed = self.observed_model_version.as_deref();
+        body.with_some("decision", self.decision.as_deref())
+            .with_some("input_tokens", self.input_tokens.map(int))
+            .with_some("latency_ms", self.latency_ms.map(int))
+            .with_some("model_checksum", self.model_checksum)
+            .with_some("observed_model_version", observed)
+            .with_some("output_tokens", self.output_tokens.map(int))
+            .with_some("person", self.person)
+            .with_some("trace_id", self.trace_id.as_deref())
     }
 
     /// Validates the metadata. An error is the field's name and a phrase that completes "field `x`
@@ -165,12 +162,14 @@ impl Metadata {
 }
 
 impl SemanticMatch {
-    pub(crate) fn optional_members(semantic: Option<&Self>) -> Object {
-        let similarity = |semantic: &Self| semantic.similarity.as_str().into();
-        let original = |semantic: &Self| semantic.original_prompt_hash.to_string().into();
-        Object::new()
-            .with("original_prompt_hash", semantic.map(original))
-            .with("similarity", semantic.map(similarity))
+    /// Adds a match, if there is one, to the members of a body.
+    pub(super) fn add_to<'a>(body: ObjectView<'a>, semantic: Option<&'a Self>) -> ObjectView<'a> {
+        match semantic {
+            Some(semantic) => body
+                .with("original_prompt_hash", semantic.original_prompt_hash)
+                .with("similarity", semantic.similarity.as_str()),
+            None => body,
+        }
     }
 
     pub(super) fn read(fields: &mut Fields) -> Result<Self, EntryError> {

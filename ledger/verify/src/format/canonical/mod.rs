@@ -13,10 +13,14 @@
 //! Strings are compared and stored unchanged, without Unicode normalisation.
 
 use core::cmp::Ordering;
-use core::fmt;
+use core::fmt::{self, Write as _};
 use std::sync::Arc;
 
 mod parser;
+mod view;
+
+#[doc(hidden)]
+pub use view::{ObjectView, ValueView};
 
 /// Maximum nesting depth of arrays and objects: more than any of our formats needs, and low enough
 /// for a recursive parser.
@@ -192,7 +196,7 @@ impl Value {
         match self {
             Self::Null => out.push_str("null"),
             Self::Bool(boolean) => out.push_str(if *boolean { "true" } else { "false" }),
-            Self::Int(number) => out.push_str(&number.to_string()),
+            Self::Int(number) => _ = write!(out, "{number}"),
             Self::Str(text) => write_string(text, out),
             Self::Array(items) => write_list(items, ('[', ']'), out, Value::write),
             Self::Object(object) => object.write(out),
@@ -416,13 +420,13 @@ pub fn utf16_order(left: &str, right: &str) -> Ordering {
 }
 
 fn write_list<T>(
-    items: &[T],
+    items: impl IntoIterator<Item = T>,
     (open, close): (char, char),
     out: &mut String,
-    write: impl Fn(&T, &mut String),
+    write: impl Fn(T, &mut String),
 ) {
     out.push(open);
-    for (at, item) in items.iter().enumerate() {
+    for (at, item) in items.into_iter().enumerate() {
         if at > 0 {
             out.push(',');
         }
