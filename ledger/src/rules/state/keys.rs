@@ -165,7 +165,7 @@ impl Prefix {
 
     /// The entries that are indexed under a name, newest first.
     pub fn indexed(tenant: &str, by: Index, name: &str) -> Self {
-        let mut writer = Writer::default();
+        let mut writer = Writer::with_capacity(KEY_LEN_USUAL);
         writer
             .u8(INDEXED)
             .name(tenant)
@@ -253,6 +253,27 @@ impl Key {
     /// Returns whether the bytes are a key of a kind that most new entries look up in vain.
     pub fn is_often_absent(bytes: &[u8]) -> bool {
         Self::is_subject(bytes) || matches!(bytes.first(), Some(&(CONTENT | ERASED | REQUEST)))
+    }
+
+    /// Returns the key of the result that this key lists. Without the one, the other is absent too.
+    #[doc(hidden)]
+    pub fn listed_result(&self) -> Option<Self> {
+        match self {
+            Self::Deadline {
+                tenant,
+                fingerprint,
+                ..
+            }
+            | Self::ByModel {
+                tenant,
+                fingerprint,
+                ..
+            } => Some(Self::Result {
+                tenant: tenant.clone(),
+                fingerprint: *fingerprint,
+            }),
+            _ => None,
+        }
     }
 
     /// Returns whether the bytes are a [`Key::Erased`].

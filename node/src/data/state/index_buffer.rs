@@ -110,7 +110,9 @@ impl IndexBuffer {
 impl IndexKeys {
     /// Returns a copy with the keys of some entries.
     pub(super) fn select(&self, is_wanted: impl Fn(Seq) -> bool) -> Self {
+        // Growing a map hashes all its names again.
         let mut selected = Self::default();
+        selected.lists.reserve(self.lists.len());
         for (name, seqs) in &self.lists {
             let seqs: Vec<_> = seqs.iter().copied().filter(|seq| is_wanted(*seq)).collect();
             if !seqs.is_empty() {
