@@ -10,6 +10,9 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 
+/// The most that one request may take. The costliest valid batch, 256 records of 8 KiB with a value
+/// in every byte, and 8 MiB of contents, takes 301 MiB.
+pub(super) const REQUEST_BYTES_MAX: usize = 320 << 20;
 /// The copies of each byte: as received, as decoded, for forwarding, and in the operation.
 pub(super) const BYTE_COPIES: usize = 4;
 /// The largest item, in a list that has just doubled, and its copy for forwarding.
@@ -70,12 +73,12 @@ impl Schema {
         self.requests.get(path).map(String::as_str)
     }
 
-    /// Returns what a message takes beyond the copies of its bytes. No message contains itself, so
-    /// the schema bounds the recursion.
+    /// Returns what a message takes beyond the copies of its bytes, and stops counting above
+    /// [`REQUEST_BYTES_MAX`]. No message contains itself, so the schema bounds the recursion.
     pub(super) fn cost(&self, name: &str, mut message: &[u8]) -> Result<usize, Malformed> {
         let fields = self.messages.get(name).ok_or(Malformed)?;
         let mut cost: usize = 0;
-        while !message.is_empty() {
+        while !message.is_empty() && cost <= REQUEST_BYTES_MAX {
             let (number, wire_type) = decode_key(&mut message).map_err(|_| Malformed)?;
             let bytes = if wire_type == WireType::LengthDelimited {
                 take_delimited(&mut message).ok_or(Malformed)?

@@ -14,7 +14,7 @@ use tonic::service::Routes;
 use tower::ServiceExt as _;
 use tower::util::BoxCloneSyncService;
 
-use super::decode_cost::{BYTE_COPIES, Malformed, Schema};
+use super::decode_cost::{BYTE_COPIES, Malformed, REQUEST_BYTES_MAX, Schema};
 use crate::error::{ApiError, ErrorCode};
 
 /// The memory of all requests in progress on one port. That is twelve messages of the largest size,
@@ -24,9 +24,6 @@ const MEMORY_BYTES: usize = 544 << 20;
 const RESERVE_BYTES: usize = 64 << 20;
 /// The most that an ordinary request takes.
 const ORDINARY_BYTES_MAX: usize = 2 << 20;
-/// The most that one request may take. The costliest valid batch, 256 records of 8 KiB with a value
-/// in every byte, and 8 MiB of contents, takes 301 MiB.
-const REQUEST_BYTES_MAX: usize = 320 << 20;
 
 /// The flag of compression and the length, which precede a message.
 const PREFIX_LEN: usize = 5;
