@@ -252,28 +252,11 @@ impl Key {
 
     /// Returns whether the bytes are a key of a kind that most new entries look up in vain.
     pub fn is_often_absent(bytes: &[u8]) -> bool {
-        Self::is_subject(bytes) || matches!(bytes.first(), Some(&(CONTENT | ERASED | REQUEST)))
-    }
-
-    /// Returns the key of the result that this key lists. Without the one, the other is absent too.
-    #[doc(hidden)]
-    pub fn listed_result(&self) -> Option<Self> {
-        match self {
-            Self::Deadline {
-                tenant,
-                fingerprint,
-                ..
-            }
-            | Self::ByModel {
-                tenant,
-                fingerprint,
-                ..
-            } => Some(Self::Result {
-                tenant: tenant.clone(),
-                fingerprint: *fingerprint,
-            }),
-            _ => None,
-        }
+        Self::is_subject(bytes)
+            || matches!(
+                bytes.first(),
+                Some(&(BY_MODEL | CONTENT | DEADLINE | ERASED | REQUEST))
+            )
     }
 
     /// Returns whether the bytes are a [`Key::Erased`].

@@ -110,13 +110,13 @@ impl LiveState {
     /// [`ViewError`] if a key's previous record cannot be read.
     pub fn apply(&mut self, changes: &Changes) -> Result<(), ViewError> {
         let mut deltas = Vec::with_capacity(changes.len());
-        for ((parsed, record), (key, _)) in changes.iter().zip(changes.by_bytes()) {
+        for (key, record) in changes.by_bytes() {
             if Key::is_secondary(key) {
                 continue;
             }
 
             let before = if record.is_some() {
-                self.find_replaced(parsed, key)?
+                self.find(key)?
             } else {
                 self.find_deleted(key)?
             };
@@ -348,17 +348,6 @@ impl LiveState {
         } else {
             self.buffer.next(prefix, after)
         }
-    }
-
-    /// Like `find` for a key that is being written. The Bloom filter knows that a result is new, but
-    /// lacks the keys that list it, each of which would cost a read of the store.
-    fn find_replaced(&self, key: &Key, bytes: &[u8]) -> Result<Option<SharedBytes>, ViewError> {
-        if let Some(result) = key.listed_result()
-            && self.find(&result.to_bytes())?.is_none()
-        {
-            return Ok(None);
-        }
-        self.find(bytes)
     }
 
     /// Like `find` for a key that is being deleted, which usually was just read from a window.
