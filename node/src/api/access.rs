@@ -263,7 +263,7 @@ mod tests {
         for file in set
             .file
             .iter()
-            .filter(|it| it.package() != "candor.raft.v1")
+            .filter(|file| file.package() != "candor.raft.v1")
         {
             for service in &file.service {
                 for method in &service.method {

@@ -11,12 +11,12 @@ use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 
 /// The most that one request may take. The costliest valid batch, 256 records of 8 KiB with a value
-/// in every byte, and 8 MiB of contents, takes 301 MiB.
+/// in every byte, and 8 MiB of contents, takes 305 MiB.
 pub(super) const REQUEST_BYTES_MAX: usize = 320 << 20;
 /// The copies of each byte: as received, as decoded, for forwarding, and in the operation.
 pub(super) const BYTE_COPIES: usize = 4;
 /// The largest item, in a list that has just doubled, and its copy for forwarding.
-const ITEM_BYTES: usize = 1_024;
+const ITEM_BYTES: usize = 2_048;
 /// One parsed value in the JSON text of a record, or the smallest list of them.
 const JSON_VALUE_BYTES: usize = 128;
 /// The name of the fields whose text the node parses as JSON.
@@ -46,7 +46,10 @@ impl Schema {
         for file in set.file {
             let package = file.package().to_owned();
             for service in &file.service {
-                let unary = service.method.iter().filter(|it| !it.client_streaming());
+                let unary = service
+                    .method
+                    .iter()
+                    .filter(|method| !method.client_streaming());
                 for method in unary {
                     let path = format!("/{package}.{}/{}", service.name(), method.name());
                     schema.requests.insert(path, method.input_type().to_owned());
@@ -168,7 +171,7 @@ mod tests {
             size_of::<RecordItem>(),
             size_of::<FindRequest>(),
         ] {
-            assert!(2 * size <= ITEM_BYTES, "{size}");
+            assert!(3 * size <= ITEM_BYTES, "{size}");
         }
     }
 }
