@@ -22,8 +22,14 @@ impl Lines {
     /// Checks the encoding and the syntax of a body, without building any value.
     pub(crate) fn read(body: &[u8]) -> Result<Self, String> {
         let text = candor_ledger::text::read(body).map_err(|error| error.to_string())?;
-        for value in Deserializer::from_str(&text).into_iter::<IgnoredAny>() {
-            value.map_err(|error| format!("invalid JSON: {error}"))?;
+        let mut values = Deserializer::from_str(&text).into_iter::<IgnoredAny>();
+        if let Some(error) = values.find_map(Result::err) {
+            // The parser notices a line that was cut off only in a later one.
+            let before = text.bytes().take(values.byte_offset());
+            let line = 1 + before.filter(|byte| *byte == b'\n').count();
+            return Err(format!(
+                "invalid JSON: {error}, in the value that begins at line {line}"
+            ));
         }
 
         let mut lines = Self {
@@ -106,8 +112,10 @@ mod tests {
             assert_eq!(lines.iter().collect::<Vec<_>>(), expected, "{body}");
         }
 
-        let error = Lines::read(b"{}\n{},\n{}").err().unwrap();
-        assert!(error.contains("at line 2"), "{error}");
+        for broken in ["{}\n{},\n{}", "{}\n{\"cut\":\n{}\n{}"] {
+            let error = Lines::read(broken.as_bytes()).err().unwrap();
+            assert!(error.ends_with("begins at line 2"), "{error}");
+        }
     }
 
     #[test]
