@@ -21,6 +21,8 @@ VOLATILE_KEY = re.compile(
     r"(\w+_)?(seq|size|time|at)|entry|retracted_entries|positions|lists|declaration|nonce|len"
     r"|candor_read|(latency|ttft|first_chunk|duration|floor)_ms"
 )
+# A cause is a position if it is a number. Other causes are compared.
+CAUSE = re.compile(r"(?<=\.cause = )\d+$")
 # In printed JSON, these keys hold text for people.
 WORDING_KEY = re.compile(r"message|detail|title|hint|warnings")
 TIME = re.compile(r"(?P<date>\d{4}-\d\d-\d\d)([T ][\d:.]+Z?)?")
@@ -34,6 +36,7 @@ def mask(line: str, fixed_dates: set[str]) -> str:
     """Replaces what differs from run to run. A time on a date that the page states is compared."""
     line = TIME.sub(lambda time: time[0] if time["date"] in fixed_dates else "<time>", line)
     line = RANDOM.sub("<id>", line)
+    line = CAUSE.sub("<int>", line)
     return RANDOM_AFTER_PREFIX.sub(r"\1\2<id>", line)
 
 

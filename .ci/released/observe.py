@@ -25,9 +25,11 @@ env --ignore-environment PATH="$PATH" python -W ignore '{Path(__file__).with_nam
 # pause lets the server record that first.
 FIRST_EXAMPLE = """```sh
 START_DIRECTORY=$PWD
-kill() { sleep 5; builtin kill "$@"; }
-```
+kill() {{ sleep 5; builtin kill "$@"; }}
+{pause}```
 """
+# An export gets no cosignature before the anchor has first polled the leader.
+ANCHOR_PAUSE = "sleep 5\n"
 OWN_LEDGER = re.compile(r'candor\.open\("ledger"\)|candor serve ledger\b')
 
 
@@ -54,7 +56,8 @@ def observe(
 ) -> dict[str, Any]:
     """Runs one page. An example must exit as the page says, unless `statuses` names it."""
     text = page.read_text()
-    (first,) = examples.examples_of(page, FIRST_EXAMPLE)
+    pause = ANCHOR_PAUSE if "witnessed.policy" in text else ""
+    (first,) = examples.examples_of(page, FIRST_EXAMPLE.format(pause=pause))
     *released, last = examples.examples_of(page, text + LAST_EXAMPLE)
     names = [f"{page.name}:{example.line}" for example in released]
     for name, example in zip(names, released, strict=True):
