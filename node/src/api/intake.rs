@@ -28,8 +28,8 @@ const ORDINARY_BYTES_MAX: usize = 2 << 20;
 /// The flag of compression and the length, which precede a message.
 const PREFIX_LEN: usize = 5;
 
-/// Checks a request's caller by its headers and connection, and may add what it learns to them.
-pub(super) type Authorize = Box<dyn Fn(&mut Parts) -> Result<(), Status> + Send + Sync>;
+/// Checks a request's caller by its headers and connection.
+pub(super) type Authorize = Box<dyn Fn(&Parts) -> Result<(), Status> + Send + Sync>;
 
 /// The services of one port, with their checks.
 pub(super) struct Intake {
@@ -77,8 +77,8 @@ impl Intake {
     }
 
     async fn serve(&self, request: Request<Body>) -> Result<Response<Body>, Status> {
-        let (mut head, mut body) = request.into_parts();
-        (self.authorize)(&mut head)?;
+        let (head, mut body) = request.into_parts();
+        (self.authorize)(&head)?;
 
         // The handler keeps the decoded request until it responds.
         let mut memory = Reservation::new(&self.memory);

@@ -142,7 +142,7 @@ pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Ve
     let client_api = Arc::clone(api);
     let clients = intake(
         client_routes(api).add_service(health),
-        Box::new(move |head| client_api.authorize_head(head)),
+        Box::new(move |head| client_api.check_head(head)),
         CLIENT_MESSAGE_LEN_MAX,
     );
     let client_server = Server::builder()

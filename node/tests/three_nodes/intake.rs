@@ -10,7 +10,9 @@ use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
 use crate::faults::ClockOffset;
-use crate::nodes::{TestNode, authorized, error_code, fill, wait_until_up};
+use crate::nodes::{
+    EXPIRING_TOKEN, TestNode, authorized, error_code, fill, wait_until_up, with_token,
+};
 
 const BATCH_ADD: &str = "/candor.record.v1.RecordService/BatchAdd";
 
@@ -88,6 +90,36 @@ async fn a_node_checks_the_caller_and_the_cost_before_it_decodes() {
     };
     let handled = send(&node, BATCH_ADD, authorized(costliest)).await;
     assert_eq!(handled.message(), "NOT_INITIALIZED");
+
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_is_held_open_does_not_outlive_its_token() {
+    let folder = tempfile::tempdir().unwrap();
+    let keys = SigningKeys::generate("test.example/ledger", &mut fill).unwrap();
+    let offset = ClockOffset::default();
+    let mut node = TestNode::new(1, folder.path(), &keys.to_secret_text(), &offset);
+    node.start();
+    wait_until_up(&node).await;
+
+    let no_items = || RawBatch { items: Vec::new() };
+    let valid = send(&node, BATCH_ADD, with_token(EXPIRING_TOKEN, no_items())).await;
+    assert_ne!(valid.code(), Code::Unauthenticated);
+
+    // The node has the headers long before the message. If it were slower, it would refuse those.
+    let late_message = futures::stream::once(async move {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        offset.step(Duration::from_hours(200 * 365 * 24));
+        no_items()
+    });
+    let request = with_token(EXPIRING_TOKEN, late_message);
+    let mut client = tonic::client::Grpc::new(node.channel());
+    client.ready().await.unwrap();
+    let codec = ProstCodec::<RawBatch, BatchAddResponse>::default();
+    let path = BATCH_ADD.parse().unwrap();
+    let response = client.client_streaming(request, path, codec).await;
+    assert_eq!(error_code(&response.unwrap_err()), "UNAUTHENTICATED");
 
     node.stop().await;
 }

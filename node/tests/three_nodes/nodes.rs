@@ -38,6 +38,8 @@ use tracing::instrument::WithSubscriber as _;
 const TOKEN: &str = "test-token";
 /// A token of the same tenant that has only the right `append`.
 const APPEND_TOKEN: &str = "append-token";
+/// A token that expires at the start of the year 2200.
+pub(crate) const EXPIRING_TOKEN: &str = "expiring-token";
 
 #[derive(Clone, Default)]
 pub(crate) struct Log(Arc<Mutex<Vec<u8>>>);
@@ -113,7 +115,9 @@ impl TestNode {
                 Right::AuditAll,
                 Right::Operate,
             ];
+            let expiring = token_line(EXPIRING_TOKEN, "acme", "visitor", &[Right::Append]);
             let lines = [
+                expiring.replace('\n', " until=2200-01-01\n"),
                 token_line(TOKEN, "acme", "service-a", &rights),
                 token_line(APPEND_TOKEN, "acme", "gateway", &[Right::Append]),
             ];
@@ -539,7 +543,7 @@ pub(crate) fn append_only<M>(message: M) -> Request<M> {
     with_token(APPEND_TOKEN, message)
 }
 
-fn with_token<M>(token: &str, message: M) -> Request<M> {
+pub(crate) fn with_token<M>(token: &str, message: M) -> Request<M> {
     let mut request = Request::new(message);
     request.set_timeout(Duration::from_secs(20));
     request

@@ -33,28 +33,39 @@ impl<E: Env> Api<E> {
         authorization: Option<&str>,
         caller: &Caller,
     ) -> Result<Principal, ApiError> {
+        let principal = self.check_access(call, authorization, caller)?;
+        let is_routine = self.cluster.env.gate().is_some() && trail::is_polled(call);
+        if !is_routine {
+            self.record_bulk_read(call, &principal);
+        }
+        Ok(principal)
+    }
+
+    /// Like [`Self::authorize`], but records only a denial.
+    pub(super) fn check_access(
+        &self,
+        call: &str,
+        authorization: Option<&str>,
+        caller: &Caller,
+    ) -> Result<Principal, ApiError> {
         let result = self.principal(authorization, caller).and_then(|principal| {
             require_right(&principal, rights_for(call))?;
             period::require_enforced(&principal, call)?;
             Ok(principal)
         });
 
-        match &result {
-            Ok(_) if self.cluster.env.gate().is_some() && trail::is_polled(call) => {}
-            Ok(principal) => self.record_bulk_read(call, principal),
-            Err(error) => {
-                let credentials = credentials(authorization, caller);
-                let holder = self
-                    .tokens
-                    .holder(credentials)
-                    .or_else(|| self.directory.cached().tokens.holder(credentials));
-                if holder.is_none() && self.may_lack_token(call, authorization) {
-                    let message = "this node does not know the token, and may lack the entry that \
-                                   created it: try another node";
-                    return Err(ApiError::new(ErrorCode::Behind, message));
-                }
-                self.record_denial(call, holder.as_ref(), error);
+        if let Err(error) = &result {
+            let credentials = credentials(authorization, caller);
+            let holder = self
+                .tokens
+                .holder(credentials)
+                .or_else(|| self.directory.cached().tokens.holder(credentials));
+            if holder.is_none() && self.may_lack_token(call, authorization) {
+                let message = "this node does not know the token, and may lack the entry that \
+                               created it: try another node";
+                return Err(ApiError::new(ErrorCode::Behind, message));
             }
+            self.record_denial(call, holder.as_ref(), error);
         }
         result
     }

@@ -61,8 +61,8 @@ use candor_proto::raft_v1::ForwardRequest;
 use candor_proto::{error_domain, error_metadata, header};
 use prost::Message;
 use tokio::time::Instant;
+use tonic::codegen::http::HeaderMap;
 use tonic::codegen::http::request::Parts;
-use tonic::codegen::http::{Extensions, HeaderMap};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status};
 use tonic_types::StatusExt as _;
@@ -433,39 +433,26 @@ impl<E: Env> Api<E> {
             .inc();
     }
 
-    /// Authorizes a request before its body is read, and adds its principal to it. Other paths are
-    /// those of health and reflection, or do not exist.
-    pub(super) fn authorize_head(&self, head: &mut Parts) -> Result<(), Status> {
-        if let Some(method) = call_at(head.uri.path()) {
-            let principal = self
-                .authorize_call(method, &head.headers, &head.extensions)
-                .map_err(|error| self.reject(error))?;
-            head.extensions.insert(principal);
+    /// Refuses a caller without the right before its request is read. This grants nothing: the
+    /// token may be revoked by the time the message has arrived, so [`Self::admit`] checks again.
+    pub(super) fn check_head(&self, head: &Parts) -> Result<(), Status> {
+        // Other paths are those of health and reflection, or do not exist.
+        let Some(method) = call_at(head.uri.path()) else {
+            return Ok(());
+        };
+
+        let caller = head.extensions.get().cloned().unwrap_or_default();
+        match self.check_access(method, authorization_in(&head.headers), &caller) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(self.reject(error)),
         }
-        Ok(())
     }
 
-    fn authorize_call(
-        &self,
-        method: &str,
-        headers: &HeaderMap,
-        extensions: &Extensions,
-    ) -> Result<Principal, ApiError> {
-        let caller = extensions.get().cloned().unwrap_or_default();
-        let authorization = headers
-            .get(call::AUTHORIZATION)
-            .and_then(|header| header.to_str().ok());
-        self.authorize(method, authorization, &caller)
-    }
-
-    /// Determines a request's principal and deadline.
+    /// Authorizes a request and determines its deadline.
     fn admit<M>(&self, request: &Request<M>, method: &str, now: Instant) -> Result<Call, ApiError> {
         let metadata = request.metadata();
-        let principal = match request.extensions().get::<Principal>() {
-            Some(principal) => principal.clone(),
-            // Another program may serve these services without the node's intake.
-            None => self.authorize_call(method, metadata.as_ref(), request.extensions())?,
-        };
+        let caller = request.extensions().get().cloned().unwrap_or_default();
+        let principal = self.authorize(method, authorization_in(metadata.as_ref()), &caller)?;
 
         let max_timeout = Duration::from_millis(self.limits.deadline_max_ms);
         Call::admit(metadata, principal, rights_for(method), now, max_timeout)?.limit_deadline(
@@ -474,6 +461,10 @@ impl<E: Env> Api<E> {
             || self.cluster.env.wall(),
         )
     }
+}
+
+fn authorization_in(headers: &HeaderMap) -> Option<&str> {
+    headers.get(call::AUTHORIZATION)?.to_str().ok()
 }
 
 impl<E: Env> Service<E> {
