@@ -85,10 +85,14 @@ mod coalesce;
 mod config;
 mod dial;
 mod environment;
+mod erase;
 mod error;
+mod export;
 #[doc(hidden)]
 pub mod find;
 mod follower;
+mod hold;
+mod import;
 mod index;
 mod issue;
 mod local;
@@ -103,6 +107,8 @@ mod recovery;
 mod renew;
 mod request;
 mod response;
+mod retract;
+mod scope;
 mod source;
 mod transport;
 mod verify;
@@ -133,10 +139,23 @@ pub use config::{
     read_privacy_policy,
 };
 pub use environment::{Environment, tls_from_environment};
+pub use erase::ErasureTarget;
+pub use erase::outcome::{
+    ErasedValue, Erasure, ErasurePreview, ErasureStatus, Remaining, RemainingReason,
+};
+#[doc(hidden)]
+pub use erase::values::ValueToErase;
+pub use erase::waiting::{ErasureGuard, WaitingRecord};
 #[doc(hidden)]
 pub use error::list_cases;
 pub use error::{Error, Fault};
+#[doc(hidden)]
+pub use export::ExportedContents;
 pub use follower::{Diverged, Follower, Poller};
+pub use hold::{HoldChange, WaitingErasure};
+#[doc(hidden)]
+pub use import::{ExportSurvey, Repetition, UnmatchedOutcomes};
+pub use import::{ImportCheck, ImportedFile, RowChange, RowConflict};
 pub use index::{IndexOptions, IndexQuery};
 #[doc(hidden)]
 pub use index::{IndexProofs, wire as index_wire};
@@ -151,23 +170,9 @@ pub use range::{RangeBoundary, RangeItem, RangeReader};
 pub use record::PreparedRecords;
 #[doc(hidden)]
 pub use record::barrier::Retries;
-pub use record::cases::{CaseLink, CaseMember, CaseSet};
 pub use record::deduplicate::Deduplicator;
-pub use record::erase::ErasureTarget;
-pub use record::erase::candidate::{Candidate, CandidateReason, CandidateReview};
-pub use record::erase::outcome::{
-    ErasedValue, Erasure, ErasurePreview, ErasureStatus, Remaining, RemainingReason,
-};
-#[doc(hidden)]
-pub use record::erase::values::ValueToErase;
-#[doc(hidden)]
-pub use record::export::ExportedContents;
 #[doc(hidden)]
 pub use record::flush::FlushProgress;
-pub use record::hold::{HoldChange, WaitingErasure};
-#[doc(hidden)]
-pub use record::import::{ExportSurvey, Repetition, UnmatchedOutcomes};
-pub use record::import::{ImportCheck, ImportedFile, RowChange, RowConflict};
 #[doc(hidden)]
 pub use record::order::BatchSequence;
 #[doc(hidden)]
@@ -178,13 +183,11 @@ pub use record::packed::{
 pub use record::person::Gap;
 #[doc(hidden)]
 pub use record::repeats::Precedent;
-pub use record::retraction::preview::{RetractionPreview, RetractionTarget};
 pub use record::search::{NextPage, SEARCHED_KINDS, SearchPage};
 #[doc(hidden)]
 pub use record::stored_form::StoredForm;
 #[doc(hidden)]
 pub use record::turn::LinkSecret;
-pub use record::waiting::{ErasureGuard, WaitingRecord};
 pub use request::compute::{ComputeOptions, Recording};
 pub use request::fields::{
     Fields, FieldsWithParameters, FingerprintFields, ResultOnlyFields, SemanticFields,
@@ -210,6 +213,9 @@ pub use response::recorded::{Attested, RecordContent, Recorded, Revoked, Sealed}
 pub use response::report::{ComplianceReport, Counts};
 pub use response::story::{Chapter, Step, Story};
 pub use response::trail::{AuditTrail, TrailEntry};
+pub use retract::preview::{RetractionPreview, RetractionTarget};
+pub use scope::candidate::{Candidate, CandidateReason, CandidateReview};
+pub use scope::id::{CaseLink, CaseMember, CaseSet};
 pub use source::Source;
 #[doc(hidden)]
 pub use transport::call::LastFailure;

@@ -15,9 +15,9 @@ use candor_records::view::Record;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::record::cases::CaseLink;
 use crate::request::key_ring::KeyRing;
 use crate::request::record::Search;
+use crate::scope::id::CaseLink;
 
 /// The fields that stand for a caller's API key.
 pub const API_KEY_FIELDS: &[Field<Text>] = &[field::API_KEY_ID.text(), field::CREDENTIAL_PSEUDONYM];

@@ -20,7 +20,7 @@ use crate::transport::register::WriteRequirements;
 /// The fields that searches go by, apart from `person` and [`ID_FIELDS`].
 const NAME_FIELDS: [&str; 4] = ["model", "model_version", "observed_model", "trace_id"];
 
-pub(super) fn normalize_subject(subject: &Subject) -> Subject {
+pub(crate) fn normalize_subject(subject: &Subject) -> Subject {
     match subject {
         Subject::Decision(id) => Subject::Decision(names::name(id)),
         Subject::Model(model) => Subject::Model(Model {
@@ -32,7 +32,7 @@ pub(super) fn normalize_subject(subject: &Subject) -> Subject {
 }
 
 /// Spells a record's names. Its persons become unkeyed digests, of which the first stays in `person`.
-pub(super) fn normalize_fields(kind: &str, mut fields: Object, fold_case: bool) -> Object {
+pub(crate) fn normalize_fields(kind: &str, mut fields: Object, fold_case: bool) -> Object {
     if kind == RecordKind::Inference
         && let Some(user) = fields.get(USER_FIELD).and_then(Value::as_str)
     {
@@ -100,7 +100,7 @@ pub(super) fn write_requirements(record: &NewRecord) -> WriteRequirements {
 
 /// Conceals the spelled fields of `record`. `keyed` is less than all only to reproduce what earlier
 /// releases wrote.
-pub(super) fn conceal(
+pub(crate) fn conceal(
     record: &NewRecord,
     mut fields: Object,
     key: Option<&TenantKey>,

@@ -79,7 +79,7 @@ impl Client {
     }
 
     /// Like [`Self::read_stored`], and returns the entry of the read.
-    pub(super) async fn read_for(
+    pub(crate) async fn read_for(
         &self,
         purpose: Purpose,
         record: Seq,

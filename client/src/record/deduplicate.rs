@@ -23,7 +23,7 @@ use crate::request::record::{NewRecord, Search};
 const KNOWN_MAX: usize = 100_000;
 
 /// Maximum searches at a time. Nodes of 0.1.0 get a call for each.
-pub(super) const SEARCHES_MAX: usize = 256;
+pub(crate) const SEARCHES_MAX: usize = 256;
 
 /// The kinds of the records that the gateway makes of telemetry.
 const TELEMETRY_KINDS: [&str; 9] = [
@@ -39,7 +39,7 @@ const TELEMETRY_KINDS: [&str; 9] = [
 ];
 
 /// Stands for a kind where the records of all kinds are compared.
-pub(super) const ANY_KIND: &str = "";
+pub(crate) const ANY_KIND: &str = "";
 
 /// A filter that separates new records from duplicates.
 ///
@@ -275,7 +275,7 @@ impl Client {
 
     /// Returns whether the test passes for a form that the ledger may have of a record's fields:
     /// written by this release or an earlier one, under any key, or before there was one.
-    pub(super) fn any_stored_form(
+    pub(crate) fn any_stored_form(
         &self,
         record: &NewRecord,
         fields: &Object,
@@ -351,7 +351,7 @@ fn group_key(record: &NewRecord) -> (Subject, String) {
 }
 
 /// Returns the search for the records of one kind about a decision or model.
-pub(super) fn search_for((subject, kind): &(Subject, String)) -> Search {
+pub(crate) fn search_for((subject, kind): &(Subject, String)) -> Search {
     let mut search = Search {
         kind: if kind == ANY_KIND {
             None

@@ -6,9 +6,9 @@ use candor_ledger::expiry::ExpiryRecord;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 
-use super::erasure_request::{ErasureRequest, decision_targets, person_targets, unnamed_targets};
 use super::person::is_keyed;
 use crate::client::Client;
+use crate::erase::request::{ErasureRequest, decision_targets, person_targets, unnamed_targets};
 use crate::error::Error;
 use crate::request::options::ChangeOptions;
 use crate::request::record::NewRecord;

@@ -114,20 +114,20 @@ impl fmt::Display for Gap {
 }
 
 /// A person's pseudonyms as far as a client can compute them.
-pub(super) struct Coverage {
+pub(crate) struct Coverage {
     /// The first is the one that the client would write.
-    pub(super) pseudonyms: Vec<String>,
+    pub(crate) pseudonyms: Vec<String>,
     /// The spellings that an entry may have in place of a pseudonym, because nodes of 0.1.0 accepted
     /// that over gRPC. They go to the nodes in searches, and must never be written.
     clear: Vec<String>,
-    pub(super) gaps: Vec<Gap>,
+    pub(crate) gaps: Vec<Gap>,
     /// Whether the tenant has a registered key.
-    pub(super) is_keyed: bool,
+    pub(crate) is_keyed: bool,
 }
 
 impl Coverage {
     /// Returns every value of `person` that a search must try.
-    pub(super) fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         [&*self.pseudonyms, &self.clear].concat()
     }
 }
@@ -198,7 +198,7 @@ impl Client {
     }
 
     /// Fetches the register, and computes what can be computed.
-    pub(super) async fn coverage(&self, person: &str) -> Result<Coverage, Error> {
+    pub(crate) async fn coverage(&self, person: &str) -> Result<Coverage, Error> {
         if names::normalise(person).is_empty() {
             return Err(FieldError::new("person", "is empty").into());
         }
@@ -231,7 +231,7 @@ impl Client {
         })
     }
 
-    pub(super) fn pseudonyms_under(&self, register: &Register, person: &str) -> Vec<String> {
+    pub(crate) fn pseudonyms_under(&self, register: &Register, person: &str) -> Vec<String> {
         let mut digests = vec![person_digest(person, register.folds_case())];
         if let Some(deferred) = DeferredPseudonym::parse(person) {
             digests.push(deferred.exact);
@@ -287,7 +287,7 @@ impl Client {
 }
 
 /// Returns the persons in a record that is not concealed yet. A blank identifier names nobody.
-pub(super) fn stated_persons(fields: &Object) -> Vec<&str> {
+pub(crate) fn stated_persons(fields: &Object) -> Vec<&str> {
     let persons = match fields.get("person") {
         Some(Value::Array(items)) => items.as_slice(),
         Some(person) => std::slice::from_ref(person),
@@ -308,7 +308,7 @@ pub(super) fn person_digest(person: &str, fold_case: bool) -> TaggedDigest {
     }
 }
 
-pub(super) fn is_keyed(digest: TaggedDigest) -> bool {
+pub(crate) fn is_keyed(digest: TaggedDigest) -> bool {
     digest.algorithm == DigestAlgorithm::HmacSha3_256
 }
 

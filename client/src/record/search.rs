@@ -158,7 +158,7 @@ impl NextPage {
     }
 
     /// Returns whether a further page can have an entry.
-    pub(super) fn has_more(&self) -> bool {
+    pub(crate) fn has_more(&self) -> bool {
         let has_more = |cursor: &SearchCursor| cursor.token.is_some() || !cursor.fetched.is_empty();
         self.cursors.iter().any(has_more)
     }
@@ -334,7 +334,7 @@ impl Client {
     }
 
     /// Returns all entries about any of these pseudonyms.
-    pub(super) async fn find_pseudonyms(
+    pub(crate) async fn find_pseudonyms(
         &self,
         pseudonyms: &[String],
     ) -> Result<Vec<Recorded>, Error> {
@@ -470,7 +470,7 @@ impl Client {
 
     /// Starts many searches with few calls. If the nodes cannot do that, [`Client::find_more`]
     /// fetches the first pages one by one.
-    pub(super) async fn start_searches(&self, searches: &[Search]) -> Result<Vec<NextPage>, Error> {
+    pub(crate) async fn start_searches(&self, searches: &[Search]) -> Result<Vec<NextPage>, Error> {
         let mut pages = Vec::with_capacity(searches.len());
         for search in searches {
             pages.push(NextPage::new(self.spelled_searches(search).await?));
@@ -498,7 +498,7 @@ impl Client {
         Ok(results)
     }
 
-    pub(super) async fn start_pages(
+    pub(crate) async fn start_pages(
         &self,
         mut pages: Vec<NextPage>,
         size: u32,

@@ -41,12 +41,12 @@ impl RegisterVersion {
 
 impl StoredForm {
     /// Returns the permanent fields.
-    pub(super) fn fields(&self) -> &Object {
+    pub(crate) fn fields(&self) -> &Object {
         &self.fields
     }
 
     /// Returns the fields and contents of the form's record after the policy.
-    pub(super) fn after_policy<'r>(&'r self, record: &'r NewRecord) -> &'r NewRecord {
+    pub(crate) fn after_policy<'r>(&'r self, record: &'r NewRecord) -> &'r NewRecord {
         self.moved.as_ref().unwrap_or(record)
     }
 

@@ -11,11 +11,11 @@ use candor_records::turn::TurnId;
 use candor_records::view::Record;
 use tokio::time::Instant;
 
-use super::cases::{by_decision, by_trace, is_proxied_call};
 use crate::client::Client;
 use crate::error::{Error, Fault};
 use crate::request::record::NewRecord;
 use crate::response::recorded::Recorded;
+use crate::scope::id::{by_decision, by_trace, is_proxied_call};
 
 /// The time for which a record waits for its turn's call. A call that takes longer is streaming, or
 /// waits for an earlier turn. The gateway then finds the record, and puts the call beside it.

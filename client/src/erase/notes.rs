@@ -1,0 +1,132 @@
+//! What one erasure tells the next about the candidates of its target.
+//!
+//! A quotation cannot be found again once the original is erased, and an officer's exclusion must
+//! last. So both are recorded, as entry numbers under a hash of the target.
+
+use std::collections::BTreeSet;
+
+use candor_ledger::canonical::{Object, Value};
+use candor_ledger::digest::sha3_256_parts;
+use candor_ledger::entry::Subject;
+use candor_ledger::ids::Seq;
+use candor_ledger::rules::erasure_request::{HASHED_DECISION, KIND, is_request};
+use candor_ledger::rules::id_name;
+use candor_records::names;
+use candor_records::schema::field;
+use candor_records::turn::{KEY_DIGITS, KEY_PREFIX};
+use candor_records::view::Record;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::record::search::NextPage;
+use crate::request::options::ChangeOptions;
+use crate::request::record::NewRecord;
+use crate::scope::id::by_trace;
+
+const LISTED: &str = "candor_listed";
+const EXCLUDED: &str = "candor_excluded";
+
+/// The entry numbers in one record.
+const NUMBERS_MAX: usize = 256;
+
+#[derive(Default)]
+pub(super) struct CandidateNotes {
+    /// The `call_id` of new notes.
+    key: Option<String>,
+    pub(super) listed: BTreeSet<Seq>,
+    pub(super) excluded: BTreeSet<Seq>,
+}
+
+impl CandidateNotes {
+    /// Reads the notes on a target that has these names in requests.
+    pub(super) async fn load(client: &Client, targets: &[String]) -> Result<Self, Error> {
+        let keys: Vec<_> = targets.iter().map(|target| key_of(target)).collect();
+        let searches: Vec<_> = keys.iter().map(|key| by_trace(id_name(key))).collect();
+        let found = client.find_rest(NextPage::new(searches)).await?;
+
+        let mut notes = Self {
+            key: keys.into_iter().next(),
+            ..Self::default()
+        };
+        for record in found.iter().filter_map(|item| Record::of(&item.entry)) {
+            // Only a token that may erase can write these.
+            if is_request(&record.entry.subject, &record.body.kind) {
+                notes.listed.extend(numbers(record, LISTED));
+                notes.excluded.extend(numbers(record, EXCLUDED));
+            }
+        }
+        Ok(notes)
+    }
+
+    /// Records those of these entries that no note lists yet.
+    pub(super) async fn add_listed(
+        &self,
+        entries: &BTreeSet<Seq>,
+        client: &Client,
+        approver: &str,
+    ) -> Result<(), Error> {
+        self.add(LISTED, entries - &self.listed, client, approver)
+            .await
+    }
+
+    /// The same for the candidates that were found to be somebody else's.
+    pub(super) async fn add_excluded(
+        &self,
+        entries: &BTreeSet<Seq>,
+        client: &Client,
+        approver: &str,
+    ) -> Result<(), Error> {
+        self.add(EXCLUDED, entries - &self.excluded, client, approver)
+            .await
+    }
+
+    async fn add(
+        &self,
+        list: &str,
+        entries: BTreeSet<Seq>,
+        client: &Client,
+        approver: &str,
+    ) -> Result<(), Error> {
+        let Some(key) = &self.key else {
+            return Ok(());
+        };
+        let permanent = [field::APPROVER.name(), field::CALL_ID.name(), list];
+        let client = client
+            .clone()
+            .with_permanent_fields(&permanent.map(str::to_owned));
+
+        for chunk in Vec::from_iter(entries).chunks(NUMBERS_MAX) {
+            let numbers = chunk.iter().map(|seq| Value::number(seq.0)).collect();
+            let mut fields = Object::new();
+            fields.insert(
+                field::APPROVER.name().to_owned(),
+                names::name(approver).into(),
+            );
+            fields.insert(field::CALL_ID.name().to_owned(), key.as_str().into());
+            fields.insert(list.to_owned(), Value::Array(numbers));
+
+            let record = NewRecord {
+                subject: Subject::Decision(HASHED_DECISION.to_owned()),
+                kind: KIND.to_owned(),
+                schema: candor_records::schema_of(KIND),
+                record: fields,
+                contents: Vec::new(),
+            };
+            Box::pin(client.add_record(record, ChangeOptions::default())).await?;
+        }
+        Ok(())
+    }
+}
+
+fn key_of(target: &str) -> String {
+    let digest = sha3_256_parts(&[b"candor.erasure-candidates.v1\n", target.as_bytes()]);
+    format!("{KEY_PREFIX}{:.KEY_DIGITS$}", hex::encode(digest))
+}
+
+fn numbers(record: Record<'_>, list: &str) -> Vec<Seq> {
+    let items = record
+        .field(list)
+        .and_then(Value::as_array)
+        .unwrap_or_default();
+    items.iter().filter_map(Value::as_u64).map(Seq).collect()
+}
