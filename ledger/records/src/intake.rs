@@ -4,6 +4,8 @@
 //! A way in only translates its syntax: into a JSON object for [`Intake::from_fields`], or into a
 //! mapped row for [`Intake::from_row`].
 
+use std::collections::BTreeMap;
+
 use candor_ledger::canonical::Object;
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
@@ -15,7 +17,7 @@ use crate::mapping::convert::{Converted, is_missing};
 use crate::privacy::{AGENT_FIELD, Fields, PrivacyPolicy, Storage, is_identifier};
 use crate::schema::{ModelEvent, RecordKind, field};
 use crate::warnings::{NO_ZONE, Warning, about_erasable};
-use crate::{MappedRecord, apply_aliases, typed};
+use crate::{MappedRecord, apply_aliases, names, persons, typed};
 
 mod notes;
 mod read;
@@ -199,7 +201,7 @@ impl<'r> Intake<'r> {
     pub fn released_fields(&self, policy: &PrivacyPolicy) -> Option<Object> {
         let mut given = self.given.iter();
         let has_reading = given.any(|(name, given)| self.reading(name, given).is_some());
-        if !has_reading && !self.has_agent_with_spaces() {
+        if !has_reading && !self.has_agent_with_spaces() && self.further_persons().is_empty() {
             return None;
         }
 
@@ -222,11 +224,43 @@ impl<'r> Intake<'r> {
             self.fields.erasable.extend(agent);
         }
 
+        let further: Vec<_> = self.further_persons().into_values().flatten().collect();
+        if !further.is_empty() {
+            let mut earlier = self.persons();
+            earlier.retain(|person| !further.contains(person));
+            let person = persons::to_value(earlier).map(|value| (persons::FIELD.to_owned(), value));
+            self.fields.permanent.extend(person);
+        }
+
         for note in NOTES {
             self.fields.permanent.remove(note);
         }
         self.apply(&policy.clone().with_digests(false));
         (self.permanent(), json::to_canonical(&self.fields.erasable))
+    }
+
+    fn persons(&self) -> Vec<String> {
+        let value = self.fields.permanent.get(persons::FIELD);
+        value.and_then(persons::of).unwrap_or_default()
+    }
+
+    /// Returns the persons after the first that aliases such as `patient_id` have named, by alias.
+    fn further_persons(&self) -> BTreeMap<&str, Vec<String>> {
+        let all = self.persons();
+        let Some((_, further @ [_, ..])) = all.split_first() else {
+            return BTreeMap::new();
+        };
+
+        let mut by_alias = BTreeMap::new();
+        for (name, value) in &self.fields.erasable {
+            let named = persons::further(name, value).into_iter();
+            let mut named: Vec<_> = named.map(|person| names::normalise(&person)).collect();
+            named.retain(|person| further.contains(person));
+            if !named.is_empty() {
+                by_alias.insert(name.as_str(), named);
+            }
+        }
+        by_alias
     }
 
     fn has_agent_with_spaces(&self) -> bool {
@@ -284,9 +318,14 @@ impl<'r> Intake<'r> {
         })
     }
 
-    /// Warns of the schema's fields that have become erasable. Call it after [`apply`](Self::apply).
+    /// Warns of the schema's fields that have become erasable, and of aliases that name further
+    /// persons. Call it after [`apply`](Self::apply).
     pub fn erasable_warnings(&self, policy: &PrivacyPolicy) -> Vec<Warning> {
-        let mut warnings = Vec::new();
+        let aliases = self.further_persons().into_keys();
+        let mut warnings: Vec<_> = aliases
+            .map(persons::further_warning)
+            .map(Warning::new)
+            .collect();
         for (name, value) in &self.fields.erasable {
             if let Some(field_type) = self.missed_type(name, value, policy) {
                 warnings.push(Warning::new(about_erasable(name, field_type)));

@@ -5,14 +5,23 @@
 
 use std::collections::BTreeSet;
 
+use candor_ledger::escape::escaped;
 use serde_json::{Map, Value};
 
-use crate::fields::fold_name;
+use crate::fields::{field_of, fold_name};
 use crate::list::{self, Spelled};
+use crate::mapping::convert::{self, is_missing};
 use crate::names;
 
 /// The field in which the SDK gets the persons.
 pub const FIELD: &str = "person";
+
+/// The names that say whom a record concerns. Beside them, no other alias names anybody.
+const EXPLICIT: [&str; 2] = ["affecteduserid", FIELD];
+
+/// The aliases that may be those of staff. Beside another alias they name nobody, or a clerk's
+/// erasure would reach the records of every customer.
+const STAFF: [&str; 2] = ["employeeid", "userid"];
 
 /// Returns the persons in a value of `person`: a text, a number, a list of those, or a text that
 /// spells out such a list, as a cell of a table does. Returns `None` for anything else.
@@ -96,4 +105,98 @@ pub(crate) fn gather(fields: &mut Map<String, Value>, more: Vec<String>) {
         Some(value) => fields.insert(FIELD.to_owned(), value),
         None => fields.remove(FIELD),
     };
+}
+
+/// Whether the field that has named a record's person leaves room for [further](further) ones.
+pub(crate) fn admits_further(name: &str) -> bool {
+    !EXPLICIT.contains(&fold_name(name).as_str())
+}
+
+/// Whether an alias names a person also if another has come first, as `patient_id` does beside
+/// `user_id`.
+pub(crate) fn is_further_alias(name: &str) -> bool {
+    field_of(name) == FIELD && admits_further(name) && !STAFF.contains(&fold_name(name).as_str())
+}
+
+/// Returns the persons in such an alias, or none for any other field.
+pub(crate) fn further(name: &str, value: &Value) -> Vec<String> {
+    if !is_further_alias(name) || is_missing(None, value) {
+        return Vec::new();
+    }
+    let converted = convert::persons(value).ok();
+    converted.as_ref().and_then(of).unwrap_or_default()
+}
+
+/// Returns the warning that such an alias has named a person.
+pub(crate) fn further_warning(name: &str) -> String {
+    format!(
+        "`{}` names a further person, so erasing either person erases the record's contents: to \
+         choose, name the person concerned in `person`",
+        escaped(name)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "test")]
+
+    use super::*;
+    use crate::intake::Intake;
+    use crate::json::{from_canonical, parse_fields};
+    use crate::privacy::PrivacyPolicy;
+    use crate::{Mapper, Mapping};
+
+    /// Returns the persons of an intake, after checking that it warns of further ones and keeps them.
+    fn persons_of(intake: &Intake<'_>) -> Vec<String> {
+        let policy = PrivacyPolicy::default();
+        let named = of(from_canonical(&intake.permanent()).get(FIELD).unwrap()).unwrap();
+        assert_eq!(intake.erasable_warnings(&policy).len(), named.len() - 1);
+        assert!(
+            named
+                .iter()
+                .skip(1)
+                .all(|person| intake.erasable().unwrap().contains(person))
+        );
+
+        // A retry must recognise what an earlier release stored.
+        let released = intake
+            .released_fields(&policy)
+            .unwrap_or_else(|| intake.permanent());
+        assert_eq!(
+            from_canonical(&released).get(FIELD).and_then(Value::as_str),
+            named.first().map(String::as_str)
+        );
+        named
+    }
+
+    #[test]
+    fn a_further_alias_names_a_person_unless_one_is_explicit_or_it_may_be_a_clerks() {
+        for (aliases, expected) in [
+            (
+                r#""user_id": "clerk", "patient_id": "ann""#,
+                vec!["clerk", "ann"],
+            ),
+            (
+                r#""customerId": "bo", "memberId": 17, "student_id": """#,
+                vec!["bo", "17"],
+            ),
+            (r#""customer_id": "bo", "employee_id": "clerk""#, vec!["bo"]),
+            (
+                r#""affectedUserId": "ann", "user_id": "clerk", "patient_id": "p-1""#,
+                vec!["ann"],
+            ),
+            (r#""person": "ann", "patient_id": "p-1""#, vec!["ann"]),
+        ] {
+            let fields = parse_fields(&format!(r#"{{"model": "m", {aliases}}}"#)).unwrap();
+            let added = Intake::from_fields("decision", "candor.decision/1", fields).unwrap();
+            assert_eq!(persons_of(&added), expected, "{aliases}");
+
+            let line = format!(r#"{{"decision_id": "d", "model": "m", {aliases}}}"#);
+            let columns = serde_json::from_str::<Map<_, _>>(&line).unwrap();
+            let row = Mapper::map_one(&Mapping::default(), columns.into_iter().collect()).unwrap();
+            let shipped =
+                Intake::from_row(row.records.first().unwrap(), "candor.decision/1").unwrap();
+            assert_eq!(persons_of(&shipped), expected, "{aliases}");
+        }
+    }
 }

@@ -11,7 +11,8 @@ use crate::privacy::is_reference;
 ///
 /// Only unambiguous aliases apply: a field called `score` or `date` keeps its name. So does an alias
 /// whose field is present already, or whose value does not have the field's type. A `timestamp` needs
-/// an offset.
+/// an offset. A further alias of `person`, such as `patient_id` beside `user_id`, keeps its name and
+/// adds its person.
 pub fn apply_aliases(kind: &str, fields: &mut Map<String, Value>) {
     let aliases = fields.keys().filter_map(|name| {
         let found = fields::lookup(name).filter(|found| !found.is_loose && found.field != name)?;
@@ -22,6 +23,8 @@ pub fn apply_aliases(kind: &str, fields: &mut Map<String, Value>) {
     let mut aliases: Vec<(&Match, String)> = aliases.collect();
     aliases.sort_by_key(|(found, _)| found.rank);
 
+    let mut admits_further = false;
+    let mut further_persons = Vec::new();
     for (found, name) in aliases {
         let value = fields
             .get(&name)
@@ -31,7 +34,14 @@ pub fn apply_aliases(kind: &str, fields: &mut Map<String, Value>) {
         {
             fields.remove(&name);
             fields.insert(found.field.to_owned(), value);
+            admits_further |=
+                found.field == crate::persons::FIELD && crate::persons::admits_further(&name);
+        } else if admits_further && let Some(value) = fields.get(&name) {
+            further_persons.extend(crate::persons::further(&name, value));
         }
+    }
+    if !further_persons.is_empty() {
+        crate::persons::gather(fields, further_persons);
     }
 
     move_explanation_reference(fields);

@@ -17,7 +17,7 @@ use super::vocabulary::{Vocabulary, is_time_of_decision};
 use crate::fields::{self, FieldType, Match, fold_name};
 use crate::number::DecimalMark;
 use crate::time::{ALL_ORDERS, Clock, is_time_of_day, parse_zone};
-use crate::{names, typed};
+use crate::{names, persons, typed};
 
 mod ambiguous;
 mod build;
@@ -57,6 +57,15 @@ struct Assignment {
     value: Value,
     /// The column was recognised by its name, and not named in the mapping.
     is_automatic: bool,
+}
+
+impl Assignment {
+    /// Whether it takes the person from an alias, beside which further ones count too.
+    fn admits_further_persons(&self) -> bool {
+        self.field == persons::FIELD
+            && self.is_automatic
+            && self.column.as_deref().is_some_and(persons::admits_further)
+    }
 }
 
 impl Mapper {

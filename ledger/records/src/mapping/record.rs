@@ -41,6 +41,8 @@ pub struct MappedRecord {
     pub sources: Vec<Source>,
     /// `confidence` only repeats the column `score`.
     pub(super) is_confidence_copied: bool,
+    /// An alias has named the person, so further ones such as `patient_id` do too.
+    pub(super) admits_further_persons: bool,
     /// The values as the row gave them, by [`Source::field`].
     pub(crate) given: ExactMembers,
     /// The row is from a table, whose cells have no types.
@@ -119,6 +121,10 @@ impl MappedRecord {
                 self.fields
                     .permanent
                     .insert(persons::FIELD.to_owned(), value.clone());
+            } else if let Some(value) = value
+                && self.admits_further_persons
+            {
+                further_persons.extend(persons::further(&source.field, value));
             }
         }
 

@@ -5,7 +5,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
 use serde_json::{Map, Value};
 
-use super::ambiguous::permanent_note;
+use super::ambiguous::{map_option, permanent_note};
 use super::{Assignment, Mapper};
 use crate::fields::{self, FieldType, snake_case};
 use crate::json::ExactMembers;
@@ -15,11 +15,11 @@ use crate::mapping::explicit::move_explanation_reference;
 use crate::mapping::path::{as_text, embedded_json};
 use crate::mapping::record::{MappedRecord, Source};
 use crate::mapping::vocabulary::{Vocabulary, is_time_of_decision};
-use crate::number;
 use crate::personal::is_personal_text;
 use crate::privacy::{Fields, PrivacyPolicy, Storage, unique_name};
 use crate::subject::is_totals_label;
 use crate::warnings::{NO_ZONE, about_erasable};
+use crate::{number, persons};
 
 /// Kinds of which a row can have a second record, through fields such as `outcome.truth`.
 pub(super) const COMPANIONS: [&str; 2] = ["review", "outcome"];
@@ -76,6 +76,17 @@ pub(super) fn records(
     }
 
     for (column, value) in rest {
+        if main.admits_further_persons
+            && vocabulary == Vocabulary::Import
+            && !persons::further(&column, &value).is_empty()
+        {
+            notes.push(format!(
+                "column `{}` names a further person, so erasing either person erases the row's \
+                 contents; `{}` takes only that one",
+                escaped(&column),
+                map_option(persons::FIELD, &column)
+            ));
+        }
         if !value.is_null() {
             keep_as_content(&mut main, &snake_case(&column), Some(column), value);
         }
@@ -185,6 +196,7 @@ fn empty_record(
         contents: Vec::new(),
         sources,
         is_confidence_copied: false,
+        admits_further_persons: assignments.iter().any(Assignment::admits_further_persons),
         given: ExactMembers::new(),
         is_from_cells: false,
     })

@@ -175,6 +175,12 @@ impl FrameMapper {
             }
         }
 
+        if values.contains_key(persons::FIELD)
+            && assignments.iter().any(Assignment::admits_further_persons)
+        {
+            self.add_further_aliases(&mut values, &columns);
+        }
+
         let mut recognised = Vec::from_iter(self.further_persons(&columns));
         for (field, column) in sources {
             let Some(value) = values.get(field) else {
@@ -189,6 +195,16 @@ impl FrameMapper {
             }
         }
         recognised
+    }
+
+    fn add_further_aliases(&mut self, values: &mut Map<String, Value>, rest: &Columns) {
+        for (column, value) in rest {
+            let further = persons::further(column, value);
+            if !further.is_empty() {
+                self.warnings.insert(persons::further_warning(column));
+                persons::gather(values, further);
+            }
+        }
     }
 
     fn further_persons(&self, rest: &Columns) -> Option<(String, String, String)> {

@@ -16,6 +16,7 @@ use crate::mapping::path::as_text;
 use crate::mapping::vocabulary::Vocabulary;
 use crate::number;
 use crate::personal::is_personal_name;
+use crate::persons;
 use crate::privacy::is_label;
 use crate::time::{ALL_ORDERS, Clock, is_time_of_day};
 
@@ -507,7 +508,7 @@ impl SampleRow<'_> {
         Some(Ambiguity::new(problem, options))
     }
 
-    /// With the clerk's `user_id` in its place, a customer's erasure would find nothing.
+    /// Asks about the columns that look like a person's, and name nobody beside the chosen one.
     fn person_ambiguity(&self) -> Option<Ambiguity> {
         let chosen_column = self
             .recognised_column("person")
@@ -515,7 +516,9 @@ impl SampleRow<'_> {
 
         let mut columns = self.unassigned_columns(|name, _| {
             let is_person = fields::lookup(name).is_some_and(|found| found.field == "person");
-            is_person && fold_name(name) != fold_name(chosen_column)
+            let is_taken_too =
+                persons::admits_further(chosen_column) && persons::is_further_alias(name);
+            is_person && !is_taken_too && fold_name(name) != fold_name(chosen_column)
         });
         if columns.is_empty() {
             return None;
