@@ -260,8 +260,12 @@ fn search_content(
     let whole = content.whole().map_err(|_| NotSearched::Unreadable)?;
     let text = readable_text(&whole.media_type, &whole.value);
     // JSON such as `{}` hides nothing. A file, or a stream in an unknown format, may.
-    let may_be_blank = whole.value.is_empty() || (is_json && whole.value.is_ascii());
-    if text.is_empty() && !may_be_blank {
+    let may_be_blank = || {
+        let bytes = whole.value.trim_ascii();
+        let is_json = || is_json || serde_json::from_slice::<serde::de::IgnoredAny>(bytes).is_ok();
+        bytes.is_empty() || (bytes.is_ascii() && is_json())
+    };
+    if text.is_empty() && !may_be_blank() {
         return Err(NotSearched::NotText);
     }
     Ok(phrase.find(&text))
