@@ -1,7 +1,7 @@
 //! The client and its builder.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -411,6 +411,7 @@ impl ClientBuilder {
             attempt_timeout: self.attempt_timeout.unwrap_or(ATTEMPT_TIMEOUT),
             penalties: Penalties::default(),
             is_backup_behind: AtomicBool::new(false),
+            last_record: AtomicU64::new(0),
             misbehaviour: OnceLock::new(),
             env,
         };

@@ -169,6 +169,10 @@ struct ConfigFile {
     /// so that it can be read back. The entry has only its keyed form. Default: false, and true in
     /// generated configurations.
     keep_digests: Option<bool>,
+    /// Whether a review or an outcome whose ID has no records is stored in the one chat or call that
+    /// the ID leads to, so that its verdict counts it. That needs the right `read`. Default: false, and
+    /// true in generated configurations.
+    join_chats: Option<bool>,
     /// The custom record fields that are stored permanently, such as `["region", "product"]`. With this
     /// list, even an empty one, every other field outside the schema is erasable. Without it, a short
     /// custom field that a caller names explicitly is permanent, unless it looks personal.
@@ -306,7 +310,7 @@ pub fn check_config(text: &str) -> Result<(), ConfigError> {
 }
 
 /// Reads the privacy policy of a `client.toml`, which its `permanent_fields`, `erasable_fields`,
-/// `keep_digests` and `keep_person_ids` define.
+/// `join_chats`, `keep_digests` and `keep_person_ids` define.
 ///
 /// # Errors
 /// See [`Config::read`].
@@ -331,6 +335,7 @@ pub fn read_privacy_policy(path: &Path) -> Result<PrivacyPolicy, ConfigError> {
     Ok(policy
         .with_erasable(&erasable)
         .with_digests(file.keep_digests == Some(true))
+        .with_joined_chats(file.join_chats == Some(true))
         .with_person_ids(keeps_person_ids))
 }
 

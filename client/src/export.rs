@@ -12,20 +12,19 @@ use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::credentials;
 use candor_records::evidence_set::EvidenceSet;
-use candor_records::lineage::is_turn;
-use candor_records::schema::field;
 use candor_records::view::Record;
 
 use crate::anchor::AnchorOptions;
 use crate::client::Client;
 use crate::error::Error;
+use crate::internal::cases_to_export;
 use crate::record::batch_read::{Access, Wanted};
 use crate::record::content::Purpose;
 use crate::record::packed::reader::{ContentReader, open_key};
 use crate::record::person::Gap;
 use crate::request::privacy::OpenError;
 use crate::response::trail::AuditTrail;
-use crate::scope::id::CaseLink;
+use crate::scope::policy::Verb;
 
 /// More stored bytes than this do not fit into a file, which has them in base64.
 const STORED_LEN_MAX: usize = EVIDENCE_LEN_MAX / 4 * 3;
@@ -44,7 +43,7 @@ pub struct ExportedContents {
 
 impl Client {
     /// Returns the evidence of all [cases](Client::cases) that an ID stands for, or that of another
-    /// subject, with the gateways whose calls may be missing. See [`Client::evidence_with_contents`]
+    /// subject, with what it may lack: the calls of a gateway that is down, or a related case. See [`Client::evidence_with_contents`]
     /// for `with_contents` and `anchors`.
     ///
     /// # Errors
@@ -57,7 +56,7 @@ impl Client {
         with_contents: bool,
         anchors: Option<&AnchorOptions>,
     ) -> Result<(EvidenceSet, Vec<Gap>), Error> {
-        let (subject, gaps) = self.subject_after_flush(subject).await?;
+        let (subject, mut gaps) = self.subject_after_flush(subject).await?;
         if let (Subject::Fingerprint(fingerprint), true) = (&subject, with_contents) {
             let file = self
                 .evidence_with_outputs(*fingerprint, None, anchors)
@@ -65,9 +64,13 @@ impl Client {
             return Ok((file.into(), gaps));
         }
 
-        let (first, further) = self.trails_to_export(&subject).await?;
-        let mut set = EvidenceSet::from(self.prove_trail(first, with_contents, anchors).await?);
-        for trail in further {
+        let mut cases = cases_to_export(self, Verb::Evidence, &subject).await?;
+        gaps.append(&mut cases.left_out);
+        let mut set = EvidenceSet::from(
+            self.prove_trail(cases.first, with_contents, anchors)
+                .await?,
+        );
+        for trail in cases.further {
             set.push(self.prove_trail(trail, with_contents, anchors).await?);
         }
         Ok((set, gaps))
@@ -97,12 +100,15 @@ impl Client {
         }
 
         self.cases_of(&subject).await?.ensure_single()?;
-        let (trail, further) = self.trails_to_export(&subject).await?;
-        for other in further {
+        let cases = cases_to_export(self, Verb::Evidence, &subject).await?;
+        for other in cases.further {
             let subject = other.subject;
             tracing::warn!(%subject, "the evidence lacks reviews or outcomes that `evidence_of` includes");
         }
-        self.prove_trail(trail, true, anchors).await
+        for gap in cases.left_out {
+            tracing::warn!("the evidence does not cover {gap}");
+        }
+        self.prove_trail(cases.first, true, anchors).await
     }
 
     /// Like [`Client::literal_subject`], once gateways have recorded the calls that it may be about.
@@ -117,49 +123,6 @@ impl Client {
             gaps = self.flush_gateways().await?;
         }
         Ok((self.literal_subject(text).await?, gaps))
-    }
-
-    /// Returns the lifecycles that an export of a subject covers: the first, and the others.
-    ///
-    /// # Errors
-    /// [`Error::SeveralCases`] if that might disclose somebody else's records.
-    #[doc(hidden)]
-    #[compiled_once]
-    pub async fn trails_to_export(
-        &self,
-        subject: &Subject,
-    ) -> Result<(AuditTrail, Vec<AuditTrail>), Error> {
-        let set = self.cases_of(subject).await?;
-        set.ensure_one_party()?;
-
-        let mut trails = Vec::new();
-        for member in set.members() {
-            let trail = self.lifecycle(member.subject()).await?;
-            let is_of_other_session = |record: Record<'_>| {
-                is_turn(record) && record.has(field::CONVERSATION) && !set.is_of_session(record)
-            };
-            let mut records = trail
-                .entries
-                .iter()
-                .filter_map(|event| Record::of(&event.entry));
-            if member.part.is_some() {
-                return Err(set.choice("its trace also has the calls of other cases"));
-            }
-            if member.link == CaseLink::Session && records.any(is_of_other_session) {
-                return Err(set.choice("its calls are in a case with those of other sessions"));
-            }
-            trails.push(trail);
-        }
-        for case in self.attached_cases(&Vec::from_iter(&trails)).await? {
-            trails.push(self.lifecycle(case.subject()).await?);
-        }
-
-        let mut trails = trails.into_iter();
-        let first = match trails.next() {
-            Some(first) => first,
-            None => self.auditlog(&subject.to_string()).await?,
-        };
-        Ok((first, trails.collect()))
     }
 
     /// Returns the evidence of one lifecycle.

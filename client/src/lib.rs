@@ -94,7 +94,10 @@ mod follower;
 mod hold;
 mod import;
 mod index;
+#[doc(hidden)]
+pub mod internal;
 mod issue;
+mod join;
 mod local;
 pub mod operator;
 #[doc(hidden)]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use candor_ledger::canonical::Object;
@@ -58,7 +59,6 @@ pub(crate) mod stored_form;
 mod story;
 mod transcript;
 pub(crate) mod turn;
-mod turn_case;
 
 /// Size in bytes at which a batch is split.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -175,13 +175,15 @@ impl Client {
     /// is returned without its proof.
     ///
     /// A record with the decision ID from a gateway's response goes to the conversation that the
-    /// call has joined. It waits up to 2.5 seconds for a call that is not in the ledger yet.
+    /// call has joined. It waits up to 2.5 seconds for a call that is not in the ledger yet. With
+    /// [`PrivacyPolicy::with_joined_chats`], so does a review or an outcome under the ID of a session
+    /// or a call, which waits up to 10 seconds for the gateways.
     pub async fn add_records(
         &self,
         mut records: Vec<NewRecord>,
         options: ChangeOptions,
     ) -> Vec<Result<Recorded, Error>> {
-        if let Err(error) = self.move_to_cases(&mut records).await {
+        if let Err(error) = self.place_new(&mut records).await {
             return vec![Err(error); records.len()];
         }
 
@@ -197,7 +199,7 @@ impl Client {
         mut records: Vec<ParsedRecord>,
         options: ChangeOptions,
     ) -> Vec<Result<Recorded, Error>> {
-        if let Err(error) = self.move_to_cases(&mut records).await {
+        if let Err(error) = self.place_new_parsed(&mut records).await {
             return vec![Err(error); records.len()];
         }
 
@@ -276,6 +278,9 @@ impl Client {
             }
         }
 
+        if let Some(last) = outcomes.iter().flatten().map(Recorded::seq).max() {
+            self.inner.last_record.fetch_max(last.0, Ordering::Relaxed);
+        }
         if let Some(sequenced) = &batch.sequenced {
             sequenced.finish(&outcomes).await;
         }

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
+use candor_client::internal::{Joining, join_parsed};
 use candor_client::{
     ChangeOptions, Client, Deduplicator, ErasureGuard, Error, ErrorCode, Fault, KeyError,
     NewContent, NewRecord, Packer, ParsedRecord, Retries, WaitFor, WaitingRecord,
@@ -197,7 +198,7 @@ impl Sender {
         round: &mut Round,
         failed: &mut BTreeSet<u64>,
     ) -> Result<Vec<OutgoingRecord<'a>>, Error> {
-        let outgoing = self.prepare(items, round).await?;
+        let outgoing = self.prepare(items, is_in_sync, round).await?;
         let outgoing = self.without_duplicates(outgoing, is_in_sync, round).await?;
 
         let watched: Vec<_> = outgoing
@@ -238,6 +239,7 @@ impl Sender {
     async fn prepare<'a>(
         &mut self,
         items: Vec<OutgoingRecord<'a>>,
+        is_in_sync: bool,
         round: &mut Round,
     ) -> Result<Vec<(OutgoingRecord<'a>, ParsedRecord)>, Error> {
         let mut outgoing = Vec::with_capacity(items.len());
@@ -249,6 +251,16 @@ impl Sender {
                 }
                 _ => outgoing.push((item, record)),
             }
+        }
+
+        // Erasures and duplicates are looked up in the case that a record ends up in.
+        let joining = Joining {
+            may_repeat: outgoing.iter().any(|(item, _)| !item.is_new(is_in_sync)),
+            may_wait: self.packer.is_none(),
+        };
+        let records: Vec<_> = outgoing.iter_mut().map(|(_, parsed)| parsed).collect();
+        for warning in join_parsed(&self.client, records, joining).await? {
+            tracing::warn!("{warning}");
         }
 
         // If only searching fails, recording goes on, and `settle` catches up later.
@@ -288,12 +300,9 @@ impl Sender {
         is_in_sync: bool,
         round: &mut Round,
     ) -> Result<Vec<(OutgoingRecord<'a>, ParsedRecord)>, Error> {
-        let is_new = |item: &OutgoingRecord<'_>| {
-            is_in_sync && matches!(item.batch.origin, Origin::Call | Origin::Program)
-        };
         let uncertain: Vec<_> = outgoing
             .iter()
-            .filter(|(item, _)| !is_new(item))
+            .filter(|(item, _)| !item.is_new(is_in_sync))
             .flat_map(|(item, record)| item.under_each_subject(record))
             .collect();
         if uncertain.is_empty() {
@@ -302,7 +311,7 @@ impl Sender {
 
         let mut duplicates = self.duplicates.find_parsed(&uncertain).await?.into_iter();
         outgoing.retain(|(item, _)| {
-            if is_new(item) {
+            if item.is_new(is_in_sync) {
                 return true;
             }
 
@@ -336,6 +345,11 @@ impl<'a> OutgoingRecord<'a> {
             erased: None,
             derived: None,
         })
+    }
+
+    /// Whether the ledger cannot have the record yet.
+    fn is_new(&self, is_in_sync: bool) -> bool {
+        is_in_sync && matches!(self.batch.origin, Origin::Call | Origin::Program)
     }
 
     /// Returns the form of the record that is to be sent next.

@@ -346,7 +346,7 @@ impl Connection {
             let subject = client.subject(&subject).await?;
             let trail = client.case_trail(&subject).await?;
             let set = client.cases_of(&subject).await?;
-            let others = client.other_cases(&set, &trail).await?;
+            let others = candor_client::internal::other_cases(&client, &set, &trail).await?;
             Ok((AuditTrail::from(trail), others))
         })
     }
@@ -655,7 +655,7 @@ impl Connection {
             if let Some((reason, approver)) = &approval {
                 client.retract_previewed(&preview, reason, approver).await?;
             }
-            let repeated = preview.describe_repeated();
+            let repeated = preview.describe_remaining();
             let records = preview
                 .records
                 .into_iter()

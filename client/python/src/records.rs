@@ -107,7 +107,7 @@ async fn find_duplicates(
     let mut records: Vec<_> = items.iter().map(|item| item.parsed.clone()).collect();
     client.move_to_cases(&mut records).await?;
     for (item, moved) in items.iter_mut().zip(&records) {
-        item.parsed.record.subject.clone_from(&moved.record.subject);
+        item.parsed.clone_from(moved);
     }
 
     // This also waits until searches see everything that was committed before.

@@ -1,5 +1,6 @@
 //! Adds the rows of a data frame with the safeguards of an import.
 
+use candor_client::internal::{Joining, move_to_cases};
 use candor_client::{
     ChangeOptions, Client, Error, ExportSurvey, ImportCheck, ImportedFile, NewRecord, Recorded,
     Repetition, UnmatchedOutcomes,
@@ -48,6 +49,7 @@ pub(crate) async fn add(
         redacted: 0,
     };
 
+    let mut warnings = Vec::new();
     let mut replaced = Vec::new();
     let mut rows = rows.into_iter().enumerate().peekable();
     while rows.peek().is_some() {
@@ -58,7 +60,7 @@ pub(crate) async fn add(
             records.push(row.parsed?.record);
         }
 
-        client.move_to_cases(&mut records).await?;
+        warnings.extend(move_to_cases(client, &mut records, Joining::REPEATED).await?);
         let batch = positions.into_iter().zip(records).collect();
         replaced.extend(selection.accept_new(batch).await?);
     }
@@ -69,7 +71,8 @@ pub(crate) async fn add(
         outdated.extend(selection.accept_returned(batch).await?);
     }
 
-    let mut warnings = Vec::from_iter(describe_outdated(&outdated));
+    warnings.truncate(NAMED_MAX);
+    warnings.extend(describe_outdated(&outdated));
     warnings.extend(selection.unmatched.warning());
     if selection.redacted > 0 {
         warnings.push(format!(
@@ -80,7 +83,10 @@ pub(crate) async fn add(
 
     selection.accepted.sort_by_key(|(position, _)| *position);
     let (positions, records): (Vec<_>, Vec<_>) = selection.accepted.into_iter().unzip();
-    let outcomes = client.add_records(records, ChangeOptions::default()).await;
+    let prepared = client.prepare_records(records);
+    let outcomes = client
+        .add_prepared(&prepared, ChangeOptions::default())
+        .await;
     Ok((positions.into_iter().zip(outcomes).collect(), warnings))
 }
 

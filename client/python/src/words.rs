@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use candor_client::find::{PhraseSearch, RecordFilter};
+use candor_client::internal::{Verb, cases_to_export};
 use candor_client::{Client, Error};
 use candor_ledger::entry::Subject;
 use candor_ledger::text::base64;
@@ -30,14 +31,15 @@ pub(crate) async fn transcript(
     id: &str,
 ) -> Result<(Vec<RawText>, Vec<String>), Error> {
     let (subject, gaps) = client.subject_after_flush(id).await?;
-    let (first, further) = client.trails_to_export(&subject).await?;
+    let cases = cases_to_export(client, Verb::Report, &subject).await?;
 
     let mut texts = Vec::new();
-    for trail in [first].into_iter().chain(further) {
+    for trail in [cases.first].into_iter().chain(cases.further) {
         texts.extend(texts_of(client, &trail.subject).await?);
     }
     let warnings = gaps
         .iter()
+        .chain(&cases.left_out)
         .map(|gap| format!("the transcript does not cover {gap}"));
     Ok((texts, warnings.collect()))
 }

@@ -12,7 +12,7 @@ use candor_records::view::{Record, seconds};
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::scope::survey::records_of;
+use crate::scope::records_of;
 
 const DAY_MILLIS: u64 = 86_400_000;
 

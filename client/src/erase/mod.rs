@@ -3,40 +3,38 @@
 use std::collections::BTreeSet;
 
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::{Body, Subject, tenant};
-use candor_ledger::fingerprint::{FieldError, name_problem};
+use candor_ledger::entry::{Subject, tenant};
+use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_records::lineage::{Follow, Lineage};
-use candor_records::schema::{CaptureMethod, RecordKind, field};
+use candor_records::schema::field;
 use candor_records::{names, privacy};
 
 use self::eraser::Eraser;
-use self::notes::CandidateNotes;
 use self::outcome::{Erasure, ErasurePreview};
+use self::request::{ErasureRequest, decision_target, decision_targets, keyed_decision_targets};
 use crate::client::Client;
-use crate::erase::request::{
-    ErasureRequest, decision_target, decision_targets, keyed_decision_targets,
-};
 use crate::error::Error;
 use crate::record::conceal::normalize_subject;
 use crate::record::person::{Coverage, Gap, is_keyed};
 use crate::request::options::WaitFor;
-use crate::response::recorded::Recorded;
 use crate::response::trail::AuditTrail;
-use crate::scope::candidate::{Candidate, CandidateReview};
-use crate::scope::id::{CaseLink, CaseSet};
-use crate::scope::links::branches::Branches;
-use crate::scope::survey::{Start, Survey, records_of};
+use crate::scope::candidate::CandidateReview;
+use crate::scope::notes::CandidateNotes;
+use crate::scope::policy::{Link, Verb};
+use crate::scope::start::{Start, cases_of};
+use crate::scope::walk::Walk;
+use crate::scope::{Scope, records_of};
 
+mod describe;
 mod eraser;
 mod minimums;
-mod notes;
 pub(crate) mod outcome;
 pub(crate) mod request;
 mod roles;
 mod shared;
+mod targets;
 pub(crate) mod values;
 pub(crate) mod waiting;
 
@@ -51,28 +49,19 @@ pub enum ErasureTarget<'t> {
     Person(&'t str),
     /// A decision's or model's contents with these roles. Without roles, all its contents and the
     /// cached outputs of its calls, or the latest output of a fingerprint. A decision ID stands for
-    /// all of its [cases](Client::cases), and for a conversation as far as that has no fork.
+    /// all of its [cases](Client::cases), and for a conversation as far as that has no fork. A
+    /// stranger's chat that has a decision's ID as its session's is only named.
     Subject(&'t Subject, &'t [String]),
 }
 
-/// What a subject's ID stands for.
-#[derive(Default)]
-struct Scope {
-    /// The subjects of which everything is meant.
-    whole: Vec<Subject>,
-    /// The cases of which the survey knows the part.
-    partial: BTreeSet<Subject>,
-    survey: Survey,
-    set: CaseSet,
-}
-
-impl Scope {
-    fn subjects(&self) -> Vec<Subject> {
-        self.whole.iter().chain(&self.partial).cloned().collect()
+impl<'t> ErasureTarget<'t> {
+    fn roles(self) -> &'t [String] {
+        match self {
+            Self::Person(_) => &[],
+            Self::Subject(_, roles) => roles,
+        }
     }
-}
 
-impl ErasureTarget<'_> {
     /// Refuses a reason or approver that contains the person's identifier. Both are permanent.
     #[doc(hidden)]
     pub fn check_privacy(self, reason: &str, approver: &str) -> Result<(), FieldError> {
@@ -134,10 +123,10 @@ impl Client {
         target.check_privacy(reason, approver)?;
 
         self.flush_for(target).await?;
-        let scope = self.scope_of(target).await?;
+        let start = self.start_of(target).await?;
         let mut unchecked_roles = Vec::new();
-        if let ErasureTarget::Subject(_, roles) = target {
-            unchecked_roles = Box::pin(roles::check(self, &scope.subjects(), roles)).await?;
+        if let (ErasureTarget::Subject(_, roles), Some(start)) = (target, &start) {
+            unchecked_roles = Box::pin(roles::check(self, &start.subjects(), roles)).await?;
         }
 
         // The holds come before the request, on which journals act.
@@ -148,10 +137,12 @@ impl Client {
             return Err(error);
         }
 
-        let call = scope.set.with_link(CaseLink::Call).next();
+        let call = start
+            .as_ref()
+            .and_then(|start| start.set.with_route(Link::Call).next());
         let case_of_call = call.map(|member| member.id.clone());
         let requests = self
-            .prepare_erasure(target, &scope, reason, approver)
+            .prepare_erasure(target, start.as_ref(), reason, approver)
             .await?;
         let outcomes = ErasureRequest::record(&requests, self).await?;
         let is_refused = outcomes
@@ -171,7 +162,7 @@ impl Client {
                 };
                 let mut eraser = Eraser::new(self, reason, approver, wait_for);
                 eraser.missing_holds = held;
-                erasure = Box::pin(self.erase_values(eraser, target, scope, review)).await;
+                erasure = Box::pin(self.erase_values(eraser, target, start, review)).await;
             }
         }
 
@@ -230,22 +221,17 @@ impl Client {
         review: &CandidateReview,
     ) -> Result<ErasurePreview, Error> {
         let gaps = self.flush_for(target).await?;
-        let scope = self.scope_of(target).await?;
+        let start = self.start_of(target).await?;
         let mut branches = 0;
-        if let ErasureTarget::Subject(_, roles) = target {
-            Box::pin(roles::check(self, &scope.subjects(), roles)).await?;
-        }
-        for subject in &scope.whole {
-            let trail = self.trail_or_empty(subject).await?;
-            let records = records_of(&trail);
-            let forks = Box::pin(Branches::find(self, &records)).await?.forks;
-            branches = branches.max(Lineage::new(&records, &forks).branch_count());
+        if let (ErasureTarget::Subject(_, roles), Some(start)) = (target, &start) {
+            Box::pin(roles::check(self, &start.subjects(), roles)).await?;
+            branches = start.branch_count(self).await?;
         }
 
         let mut eraser = Eraser::new(self, "", "", WaitFor::Committed);
         eraser.dry_run = Some(Vec::new());
         eraser.missing_holds = self.missing_holds(&self.ids_of(target).await?).await?;
-        Box::pin(self.erase_target(&mut eraser, target, scope, review)).await?;
+        Box::pin(self.erase_target(&mut eraser, target, start, review)).await?;
         eraser.result.not_covered.extend(gaps);
 
         let others = eraser.shared.find(self).await?;
@@ -279,39 +265,6 @@ impl Client {
             .await?;
         Gap::ensure_no_missing_key(&preview.not_covered)?;
         Ok(preview)
-    }
-
-    /// Lists what a report on a person leaves out, because no ID ties it to them.
-    #[doc(hidden)]
-    #[compiled_once]
-    pub async fn report_candidates(
-        &self,
-        person: &str,
-        may_read_contents: bool,
-    ) -> Result<(Vec<Candidate>, Vec<Gap>), Error> {
-        let coverage = self.coverage(person).await?;
-        let names = coverage.names();
-        let cases = cases_of(&self.find_pseudonyms(&names).await?);
-        let notes = CandidateNotes::load(self, &request_targets(coverage)).await?;
-
-        let mut survey = Box::pin(Survey::new(
-            self,
-            cases,
-            Start::Person(&names),
-            Follow::Stated,
-        ))
-        .await?;
-        survey.list_uploads(self).await?;
-        survey.list_reviews(self).await?;
-        if may_read_contents {
-            survey.add_cases_of_sessions(self).await?;
-            Box::pin(survey.add_quotations(self, &notes.listed)).await?;
-        }
-        survey
-            .candidates
-            .retain(|candidate| !notes.excluded.contains(&candidate.entry));
-        survey.candidates.sort_by_key(|candidate| candidate.entry);
-        Ok((survey.candidates, survey.gaps))
     }
 
     /// Like [`Client::run_erasure`] for [`ErasureTarget::Subject`], but fails with [`Erasure::error`].
@@ -355,83 +308,46 @@ impl Client {
         Ok(cases.into_iter().filter_map(id).collect())
     }
 
-    #[compiled_once]
-    async fn scope_of(&self, target: ErasureTarget<'_>) -> Result<Scope, Error> {
-        let ErasureTarget::Subject(typed, _) = target else {
-            return Ok(Scope::default());
-        };
-        let set = self.cases_of(typed).await?;
-
-        // The ID of one call might mean that call or all of its case, so it is not followed.
-        let mut scope = Scope::default();
-        let mut parts = Vec::new();
-        for member in set.members() {
-            match (member.link, &member.part) {
-                (CaseLink::Session | CaseLink::Trace, _) => {
-                    scope.partial.insert(member.subject());
-                }
-                (CaseLink::Span, Some(part)) => parts.push((member.subject(), part)),
-                (CaseLink::Span, None) | (CaseLink::Own, _) => scope.whole.push(member.subject()),
-                (CaseLink::Call, _) => {}
+    /// Resolves an ID, so that it can be refused before anything is recorded. A person's cases are
+    /// looked up only after the request.
+    async fn start_of(&self, target: ErasureTarget<'_>) -> Result<Option<Start>, Error> {
+        match target {
+            ErasureTarget::Person(_) => Ok(None),
+            ErasureTarget::Subject(typed, roles) => {
+                Start::id(self, verb_for(roles), typed).await.map(Some)
             }
         }
-        match set.with_link(CaseLink::Call).next() {
-            None => set.ensure_one_party()?,
-            // Erasing only the review would read as "complete", and leave every word of the call.
-            Some(_) if !scope.whole.is_empty() => {
-                return Err(set.choice("it is also the ID of one call in another case"));
-            }
-            Some(_) => {}
-        }
-        if scope.whole.is_empty() && scope.partial.is_empty() {
-            scope.whole = spellings(typed);
-        }
-
-        let cases = scope.partial.clone();
-        scope.survey = Survey::new(self, cases, Start::Calls(&set), Follow::Line).await?;
-        for (case, part) in parts {
-            scope
-                .survey
-                .spare_except(&self.trail_or_empty(&case).await?, part);
-            scope.partial.insert(case);
-        }
-        Ok(Scope { set, ..scope })
     }
 
     /// Makes the checks that need the ledger, and returns the requests to record.
     async fn prepare_erasure(
         &self,
         target: ErasureTarget<'_>,
-        scope: &Scope,
+        start: Option<&Start>,
         reason: &str,
         approver: &str,
     ) -> Result<Vec<ErasureRequest>, Error> {
-        let (names, roles) = match target {
-            ErasureTarget::Person(person) => {
-                let names = request_targets(self.coverage(person).await?);
-                ErasureRequest::ensure_searchable(self).await?;
+        let mut names = Vec::new();
+        if let ErasureTarget::Person(person) = target {
+            names = request_targets(self.coverage(person).await?);
+            ErasureRequest::ensure_searchable(self).await?;
 
-                // Searches see only sealed entries, and a node may lag. A request is a barrier too.
-                if names.is_empty() {
-                    self.read_barrier().await?;
-                }
-                (names, [].as_slice())
+            // Searches see only sealed entries, and a node may lag. A request is a barrier too.
+            if names.is_empty() {
+                self.read_barrier().await?;
             }
-            ErasureTarget::Subject(typed, roles) => {
-                (self.scope_targets(typed, scope).await?, roles)
-            }
-        };
+        } else if let (ErasureTarget::Subject(typed, _), Some(start)) = (target, start) {
+            names = self.start_targets(typed, start).await?;
+        }
 
-        let request = |name| ErasureRequest::new(name, roles, reason, approver);
+        let request = |name| ErasureRequest::new(name, target.roles(), reason, approver);
         Ok(names.into_iter().map(request).collect())
     }
 
     /// Returns the names in the requests for a typed subject.
-    async fn scope_targets(&self, typed: &Subject, scope: &Scope) -> Result<Vec<String>, Error> {
+    async fn start_targets(&self, typed: &Subject, start: &Start) -> Result<Vec<String>, Error> {
         // A request for a case would also reach the waiting turns of its other branches.
-        let is_whole = |case: &&Subject| !scope.survey.divided.contains(case);
-        let mut subjects: BTreeSet<_> = scope.whole.iter().map(normalize_subject).collect();
-        subjects.extend(scope.partial.iter().filter(is_whole).cloned());
+        let mut subjects: BTreeSet<_> = start.undivided().iter().map(normalize_subject).collect();
         if subjects.is_empty() {
             subjects.insert(normalize_subject(typed));
         }
@@ -443,7 +359,7 @@ impl Client {
 
         // The first call of a session may be in flight, and a journal knows it only by this key.
         if let Subject::Decision(id) = typed
-            && scope.set.members().is_empty()
+            && start.set.members().is_empty()
             && self.key_ring().is_some()
         {
             let keys = self.session_keys(id).into_iter().map(Subject::Decision);
@@ -472,7 +388,7 @@ impl Client {
         &self,
         mut eraser: Eraser<'_>,
         target: ErasureTarget<'_>,
-        scope: Scope,
+        start: Option<Start>,
         review: &CandidateReview,
     ) -> Erasure {
         // A call that has ended since the first flush may have been sent before its gateway saw
@@ -480,7 +396,7 @@ impl Client {
         let found = match self.flush_for(target).await {
             Ok(gaps) => {
                 eraser.result.not_covered = gaps;
-                Box::pin(self.erase_target(&mut eraser, target, scope, review)).await
+                Box::pin(self.erase_target(&mut eraser, target, start, review)).await
             }
             Err(error) => Err(error),
         };
@@ -506,56 +422,54 @@ impl Client {
         &self,
         eraser: &mut Eraser<'_>,
         target: ErasureTarget<'_>,
-        scope: Scope,
+        start: Option<Start>,
         review: &CandidateReview,
     ) -> Result<(), Error> {
-        let notes;
-        let mut roles = [].as_slice();
-        match target {
-            ErasureTarget::Person(person) => {
+        let mut found_person = false;
+        let (start, targets) = match (target, start) {
+            (ErasureTarget::Subject(typed, _), Some(start)) => {
+                (start, decision_targets(typed, self))
+            }
+            (ErasureTarget::Person(person), _) => {
                 let coverage = self.coverage(person).await?;
-                let names = coverage.names();
-                let found = self.find_pseudonyms(&names).await?;
                 eraser
                     .result
                     .not_covered
                     .extend(coverage.gaps.iter().cloned());
-                notes = CandidateNotes::load(self, &request_targets(coverage)).await?;
-
-                let start = Start::Person(&names);
-                let mut survey = Survey::new(self, cases_of(&found), start, Follow::Line).await?;
-                survey.add_cases_of_sessions(self).await?;
-                survey.add_quotations(self, &notes.listed).await?;
-                if eraser.dry_run.is_none() {
-                    notes
-                        .add_listed(&survey.quoting, self, eraser.approver)
-                        .await?;
-                }
-
-                eraser.limit_to(survey, review.after(&notes.excluded));
-                eraser.erase_person(&names, &found).await?;
+                let start = Start::person(self, Verb::ErasePerson, coverage.names()).await?;
+                found_person = start.has_found_person();
+                (start, request_targets(coverage))
             }
-            ErasureTarget::Subject(typed, typed_roles) => {
-                let subjects = scope.subjects();
-                roles = typed_roles;
-                notes = CandidateNotes::load(self, &decision_targets(typed, self)).await?;
-
-                eraser.limit_to(scope.survey, review.after(&notes.excluded));
-                for subject in &subjects {
-                    eraser.erase_subject(subject, roles).await?;
-                }
-
-                // All of the case is meant, and nothing else: the rest of its trace is only named.
-                if scope.partial.is_empty() {
-                    eraser.settle(roles).await?;
-                    eraser.result.candidates.clear();
-                    return Ok(());
-                }
+            (ErasureTarget::Subject(..), None) => {
+                unreachable!("an ID is resolved before the request")
             }
+        };
+        let notes = CandidateNotes::load(self, &targets).await?;
+        let review = review.after(&notes.excluded);
+        let is_exact = start.is_exact();
+        eraser.result.is_found = found_person;
+        eraser.result.not_covered.extend(start.set.gap());
+
+        let mut walk = Walk::new(self, start);
+        walk.review = review.clone();
+        walk.missing_holds = std::mem::take(&mut eraser.missing_holds);
+        walk.follow_links().await?;
+        walk.search_quotations(&notes.listed).await?;
+        let scope = walk.finish();
+
+        let is_real = eraser.dry_run.is_none();
+        if is_real {
+            notes
+                .add_listed(&scope.to_note, self, eraser.approver)
+                .await?;
         }
+        eraser.erase(&scope, target.roles()).await?;
+        let excluded = eraser.note_candidates(&scope, &review);
 
-        let excluded = eraser.settle(roles).await?;
-        if eraser.dry_run.is_none() {
+        // All of the case is meant, and nothing else: the rest of its trace is only named.
+        if is_exact {
+            eraser.result.candidates.clear();
+        } else if is_real {
             notes.add_excluded(&excluded, self, eraser.approver).await?;
         }
         Ok(())
@@ -569,31 +483,20 @@ impl Client {
         request: &ErasureRequest,
     ) -> Result<(), Error> {
         let trail = self.trail_or_empty(subject).await?;
-        let mut records = records_of(&trail);
+        let records = records_of(&trail);
         let Some(late) = records.iter().find(|record| record.entry.seq == seq) else {
             return Ok(());
         };
         let session = late.get(field::CONVERSATION);
-        if trail.hold().is_some() || self.is_session_held(subject, session).await? {
+        let persons = tenant::persons(late.entry);
+        if trail.hold().is_some() || self.awaits_hold(subject, session, &persons).await? {
             return Ok(());
         }
 
-        // A link or a parent span arrives after the records that it is about.
-        let is_link = late.is_a(RecordKind::PersonLink)
-            || (late.get(field::CAPTURE) == Some(CaptureMethod::Telemetry)
-                && late.has(field::PERSON));
-        let names = tenant::persons(late.entry);
-        let division = Start::Person(&names).divide(&records, &BTreeSet::new(), Follow::Line);
-        let own: BTreeSet<_> = division.own.iter().map(|record| record.entry.seq).collect();
-        records.retain(|record| {
-            let is_earlier = record.occurred() <= request.time
-                || (record.entry.seq < seq && !record.has(field::PERSON));
-            let is_linked = is_link && is_earlier && own.contains(&record.entry.seq);
-            record.entry.seq == seq || is_linked
-        });
-
+        let start = Start::late_record(verb_for(&request.roles), trail, seq, request.time);
+        let scope = Scope::of(self, start).await?;
         let mut eraser = Eraser::new(self, &request.reason, &request.approver, WaitFor::Committed);
-        let found = eraser.erase_records(&trail, &records, &request.roles).await;
+        let found = eraser.erase(&scope, &request.roles).await;
         let flushed = eraser.flush().await;
         found.and(flushed)
     }
@@ -620,34 +523,24 @@ impl Client {
     }
 }
 
-fn cases_of(entries: &[Recorded]) -> BTreeSet<Subject> {
-    let records = entries
-        .iter()
-        .filter(|item| matches!(item.entry.body, Body::RecordAdd(_)));
-    records.map(|item| item.entry.subject.clone()).collect()
+fn verb_for(roles: &[String]) -> Verb {
+    if roles.is_empty() {
+        Verb::Erase
+    } else {
+        Verb::EraseRoles
+    }
 }
 
 /// Returns the pseudonyms that an erasure's requests name: one for each key and spelling, because a
 /// program may still hold only an older key. With a tenant key none is unkeyed, because anyone could
 /// test guesses against it for ever.
-fn request_targets(coverage: Coverage) -> Vec<String> {
+pub(crate) fn request_targets(coverage: Coverage) -> Vec<String> {
     let is_keyed = |target: &String| TaggedDigest::parse_tagged(target).is_some_and(is_keyed);
     let mut targets = coverage.pseudonyms;
     if coverage.is_keyed || targets.iter().any(is_keyed) {
         targets.retain(is_keyed);
     }
     targets
-}
-
-/// Returns the subject as it is stored today and, if that differs, as earlier releases stored it.
-fn spellings(subject: &Subject) -> Vec<Subject> {
-    let spelled = normalize_subject(subject);
-    let is_valid = matches!(subject, Subject::Decision(id) if name_problem(id).is_none());
-    if is_valid && *subject != spelled {
-        vec![spelled, subject.clone()]
-    } else {
-        vec![spelled]
-    }
 }
 
 /// Whether the call that failed in this way is known to have had no effect.

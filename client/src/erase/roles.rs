@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::erase::request::{ErasureRequest, decision_targets};
 use crate::error::Error;
 use crate::request::record::KEY_ROLE;
-use crate::scope::survey::records_of;
+use crate::scope::records_of;
 
 /// The kind of a dead letter's stand-in, which does not tell the roles of the dead letter.
 const STAND_IN_KIND: &str = "unfit";

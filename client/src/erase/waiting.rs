@@ -174,7 +174,7 @@ impl ErasureGuard {
         if trail.hold().is_some()
             || self
                 .client
-                .is_session_held(&record.subject, session)
+                .awaits_hold(&record.subject, session, &record.persons)
                 .await?
         {
             return Ok(None);

@@ -17,7 +17,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::request::key_ring::KeyRing;
 use crate::request::record::Search;
-use crate::scope::id::CaseLink;
+use crate::scope::policy::{Link, Verb};
 
 /// The fields that stand for a caller's API key.
 pub const API_KEY_FIELDS: &[Field<Text>] = &[field::API_KEY_ID.text(), field::CREDENTIAL_PSEUDONYM];
@@ -47,6 +47,11 @@ impl IdQuery {
         let mut query = Self::api_key(client, &id);
         query.ids.extend(names::spellings(typed));
         query.ids.extend(client.session_keys(&id));
+        if Verb::Find.follows(Link::Joined) {
+            query
+                .ids
+                .extend(client.typed_id_keys(id.strip_prefix("decision:").unwrap_or(&id)));
+        }
         if let Ok(Subject::Decision(case)) = Subject::parse(&id) {
             query.ids.insert(case);
         }
@@ -85,7 +90,7 @@ impl IdQuery {
             set => set?,
         };
         let members = set.members().iter();
-        let cases = members.filter(|member| member.link != CaseLink::Call);
+        let cases = members.filter(|member| Verb::Find.follows(member.route));
         query.cases = cases.map(|member| member.id.clone()).collect();
         Ok(query)
     }

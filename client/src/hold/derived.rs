@@ -1,33 +1,28 @@
-//! Extends a legal hold to the other cases that its ID stands for, and to their branches, their files
-//! and the sources of their cached answers.
+//! Extends a legal hold to the other cases in its scope.
 //!
 //! Each gets a *derived* hold of its own, so that nodes, backups and auditors need no further rule.
 //! Its `reason_code` has the entry of the hold that somebody set: `part-of-entry-41`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use candor_ledger::entry::{Body, Entry, Subject};
+use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_records::action::Observer;
-use candor_records::lineage::Follow;
 use candor_records::names;
 use candor_records::schema::{HoldAction, RecordFields, RecordKind, field};
-use candor_records::transcript::role;
 use candor_records::view::Record;
 
-use super::HoldChange;
 use super::standing::{CANDIDATE_PREFIX, PART_PREFIX, StandingHolds};
+use super::{HoldChange, held_person};
 use crate::client::Client;
 use crate::error::{Error, list_cases};
 use crate::request::options::ChangeOptions;
 use crate::request::record::NewRecord;
-use crate::scope::candidate::CandidateReason;
-use crate::scope::id::{CaseLink, CaseMember};
-use crate::scope::links::files;
-use crate::scope::links::strays;
-use crate::scope::survey::{Start, Survey, records_of};
+use crate::scope::id::{CaseLink, CaseMember, CaseSet};
+use crate::scope::policy::{Link, Rule, Verb};
+use crate::scope::start::Start;
+use crate::scope::walk::Walk;
 
 impl Client {
     /// Moves a new hold to the one case that its ID leads to, so that a session's ID, which may be
@@ -108,17 +103,53 @@ impl Client {
     ) -> Result<BTreeMap<Subject, Entry>, Error> {
         let holds = StandingHolds::read(self).await?;
         let by_id = self.ids_of_holds(&holds, ids).await?;
-        let sets = self.case_sets(by_id.keys().cloned().collect()).await?;
+        let sets = CaseSet::resolve_all(self, by_id.keys().cloned().collect()).await?;
 
-        let mut missing = BTreeMap::new();
+        let mut covered = Vec::new();
         for (id, hold) in by_id {
-            for member in sets.get(&id).iter().flat_map(|set| set.members()) {
-                if holds.lacks(&member.subject(), hold) {
-                    missing.insert(member.subject(), hold.clone());
-                }
-            }
+            let members = sets.get(&id).into_iter();
+            let members = members.flat_map(|set| set.with_rule(Verb::Hold, Rule::Follow));
+            covered.extend(members.map(|member| (member.subject(), hold)));
         }
-        Ok(missing)
+        for hold in holds
+            .all_stated()
+            .filter(|hold| held_person::is_hold(*hold))
+        {
+            let cases = held_person::cases(self, hold, ids).await?;
+            covered.extend(cases.into_iter().map(|case| (case, hold.entry)));
+        }
+        covered.extend(self.strays_of_held_chats(&holds, ids).await?);
+
+        covered.retain(|(case, hold)| holds.lacks(case, hold));
+        Ok(covered
+            .into_iter()
+            .map(|(case, hold)| (case, hold.clone()))
+            .collect())
+    }
+
+    /// Returns those of these cases that are strays of a held chat, each with the hold behind that.
+    async fn strays_of_held_chats<'h>(
+        &self,
+        holds: &'h StandingHolds,
+        ids: &[String],
+    ) -> Result<Vec<(Subject, &'h Entry)>, Error> {
+        if holds.by_subject.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let mut strays = Vec::new();
+        for set in CaseSet::resolve_all(self, ids.iter().cloned().collect())
+            .await?
+            .values()
+        {
+            let mut chats = set
+                .chats(Verb::Hold)
+                .filter(|chat| set.is_stray() && chat.part.is_none());
+            let hold = chats.find_map(|chat| holds.behind(&chat.subject()));
+            let own = set.with_route(Link::Own).next().map(CaseMember::subject);
+            strays.extend(own.zip(hold));
+        }
+        Ok(strays)
     }
 
     pub(crate) async fn add_missing_holds(
@@ -129,13 +160,14 @@ impl Client {
         add(self, missing.iter().map(derive).collect::<Result<_, _>>()?).await
     }
 
-    /// Whether a case belongs to a session that is on hold, although it has no hold of its own yet.
-    /// `session` is the `conversation` of a record that is on its way there.
+    /// Whether a case belongs to a session or a person who is on hold, although it has no hold of
+    /// its own yet. `session` and `persons` are those of a record that is on its way there.
     #[compiled_once]
-    pub(crate) async fn is_session_held(
+    pub(crate) async fn awaits_hold(
         &self,
         case: &Subject,
         session: Option<&str>,
+        persons: &[String],
     ) -> Result<bool, Error> {
         let names_of = |subject: &Subject| match subject {
             Subject::Decision(id) => {
@@ -150,11 +182,17 @@ impl Client {
             own.extend(names_of(&Subject::Decision(session.to_owned())));
         }
 
+        let state = self.inner.register.known();
+        for person in persons {
+            own.extend(self.pseudonyms_under(&state.register, person));
+        }
+
         let holds = StandingHolds::read(self).await?;
         let mut stated = holds.all_stated();
         Ok(stated.any(|hold| {
             let mut held = names_of(&hold.entry.subject);
             held.extend(hold.get(field::CONVERSATION).map(str::to_owned));
+            held.extend(held_person::held(hold));
             holds.lacks(case, hold.entry) && held.iter().any(|name| own.contains(name))
         }))
     }
@@ -192,51 +230,37 @@ impl Client {
     }
 }
 
-/// Repeats a hold that was just set for the cases that belong, or may belong, to its own.
-pub(super) async fn set(client: &Client, change: &mut HoldChange) -> Result<(), Error> {
+/// Repeats a hold that was just set for the cases that belong, or may belong, to its start.
+pub(super) async fn set(
+    client: &Client,
+    change: &mut HoldChange,
+    start: Start,
+) -> Result<(), Error> {
     let hold = change.recorded.entry.clone();
-    let mut parts = BTreeSet::from([hold.subject.clone()]);
-    if let Subject::Decision(id) = &hold.subject {
-        let set = client.cases(&names::display(id)).await?;
-        parts.extend(set.members().iter().map(CaseMember::subject));
-    }
+    let gap = start.set.gap();
+    let mut walk = Walk::new(client, start);
+    walk.follow_links().await?;
 
-    let mut observed = BTreeSet::new();
+    let mut parts = BTreeSet::new();
+    let mut branches = BTreeSet::new();
     let mut sources = BTreeSet::new();
-    for case in parts.clone() {
-        let trail = client.trail_or_empty(&case).await?;
-        let records = records_of(&trail);
-        if records
-            .iter()
-            .any(|record| Observer::from_fields(&record.body.record).is_some())
-        {
-            observed.insert(case);
+    for member in walk
+        .scope
+        .cases()
+        .filter(|member| member.trail.subject != hold.subject)
+    {
+        let case = member.trail.subject.clone();
+        if member.link == Link::Source {
+            sources.insert(case.clone());
         }
-        let uploads = files::find(client, &records).await?.into_iter();
-        parts.extend(uploads.map(|upload| upload.entry.subject));
-        parts.extend(strays::find(client, &records).await?);
-        sources.extend(sources_of_hits(client, &records, &mut change.warnings).await?);
+        if member.link == Link::Branch {
+            branches.insert(case);
+        } else {
+            parts.insert(case);
+        }
     }
 
-    sources.retain(|case| !parts.contains(case));
-    if !sources.is_empty() {
-        change.warnings.push(format!(
-            "the hold is set on these cases too, because they have the only copy of an answer that \
-             it got from the cache: {}",
-            list(&sources)
-        ));
-    }
-    parts.extend(sources);
-
-    let mut survey = Survey::new(client, observed, Start::WholeCase, Follow::Line).await?;
-    let mut branches: BTreeSet<_> = survey
-        .candidates
-        .iter()
-        .map(|branch| branch.subject.clone())
-        .collect();
-    branches.retain(|case| !parts.contains(case));
-    parts.remove(&hold.subject);
-
+    // The holds come first, so that they stand even if the search of contents fails.
     let mut records = Vec::new();
     for (cases, prefix) in [(&parts, PART_PREFIX), (&branches, CANDIDATE_PREFIX)] {
         for case in cases {
@@ -245,75 +269,59 @@ pub(super) async fn set(client: &Client, change: &mut HoldChange) -> Result<(), 
     }
     add(client, records).await?;
     change.cases = parts.iter().chain(&branches).cloned().collect();
-    if !branches.is_empty() {
+
+    let held_too = "the hold is set on these cases too, because they";
+    let has_answer =
+        format!("{held_too} have the only copy of an answer that it got from the cache");
+    warn(change, &has_answer, &sources);
+    warn(
+        change,
+        &format!("{held_too} may be part of the conversation"),
+        &branches,
+    );
+    for seq in &walk.scope.without_source {
         change.warnings.push(format!(
-            "the hold is set on these cases too, because they may be part of the conversation: {}",
-            list(&branches)
+            "the hold does not cover the cached answer of entry {seq}, which was computed for no \
+             case: export it with `candor evidence FINGERPRINT --contents`"
         ));
     }
 
-    survey.add_quotations(client, &BTreeSet::new()).await?;
-    let mut quoting = BTreeSet::new();
-    for candidate in survey.candidates {
-        if candidate.reason != CandidateReason::Unreadable
-            && !change.cases.contains(&candidate.subject)
-        {
-            quoting.insert(candidate.subject);
-        }
-    }
-    if !quoting.is_empty() {
-        change.warnings.push(format!(
-            "these cases quote the conversation, and are NOT on hold unless you set one: {}",
-            list(&quoting)
-        ));
+    let searched = walk.search_quotations(&BTreeSet::new()).await;
+    let scope = walk.finish();
+    let named = scope.named();
+    for (link, what) in [
+        (
+            Link::Quotation,
+            "these cases quote the conversation, and are NOT on hold unless you set one",
+        ),
+        (
+            Link::Copy,
+            "these cases repeat one of its calls, and are NOT on hold unless you set one",
+        ),
+        (
+            Link::OtherCase,
+            "the same person has other cases, which are NOT on hold unless you hold the person, as `candor hold set --person` does",
+        ),
+    ] {
+        let cases = named.iter().filter(|(by, _)| *by == link);
+        warn(change, what, cases.map(|(_, case)| *case));
     }
 
-    let gaps = survey.gaps.iter();
-    change
-        .warnings
-        .extend(gaps.map(|gap| format!("the hold does not cover {gap}")));
-    Ok(())
+    for gap in gap.iter().chain(&scope.gaps) {
+        change
+            .warnings
+            .push(format!("the hold does not cover {gap}"));
+    }
+    searched
 }
 
-/// Returns the cases that computed the answers which these calls got from the cache and did not
-/// store. The nodes keep a cached output only for a hold on the case of its write.
-async fn sources_of_hits(
-    client: &Client,
-    records: &[Record<'_>],
-    warnings: &mut Vec<String>,
-) -> Result<BTreeSet<Subject>, Error> {
-    let mut sources = BTreeSet::new();
-    for record in records {
-        let Some(read_seq) = record.get(field::READ_SEQ) else {
-            continue;
-        };
-        if record.body.content.contains_key(role::ANSWER) {
-            continue;
-        }
-        let Some(Body::ReadHit(hit)) = body_at(client, Seq(read_seq)).await? else {
-            continue;
-        };
-        let Some(Body::Write(write)) = body_at(client, hit.write_seq).await? else {
-            continue;
-        };
-
-        match write.told.decision {
-            Some(case) => drop(sources.insert(Subject::Decision(case))),
-            None => warnings.push(format!(
-                "the hold does not cover the cached answer of entry {}, which was computed for no \
-                 case: export it with `candor evidence FINGERPRINT --contents`",
-                record.entry.seq
-            )),
-        }
-    }
-    Ok(sources)
-}
-
-async fn body_at(client: &Client, seq: Seq) -> Result<Option<Body>, Error> {
-    match client.entry(seq).await {
-        // It has expired, or its caller has stated a wrong number.
-        Err(error) if error.error_code() == Some(ErrorCode::EntryNotFound) => Ok(None),
-        found => Ok(Some(found?.entry.body)),
+/// Adds a warning that names these cases, if there are any.
+fn warn<'c>(change: &mut HoldChange, text: &str, cases: impl IntoIterator<Item = &'c Subject>) {
+    let cases: Vec<_> = cases.into_iter().map(ToString::to_string).collect();
+    if !cases.is_empty() {
+        change
+            .warnings
+            .push(format!("{text}: {}", list_cases(&cases)));
     }
 }
 
@@ -412,8 +420,4 @@ async fn add(client: &Client, records: Vec<NewRecord>) -> Result<Option<Seq>, Er
         last = last.max(Some(outcome?.seq()));
     }
     Ok(last)
-}
-
-fn list(cases: &BTreeSet<Subject>) -> String {
-    list_cases(&cases.iter().map(ToString::to_string).collect::<Vec<_>>())
 }

@@ -21,8 +21,12 @@ use crate::error::Error;
 use crate::request::options::ChangeOptions;
 use crate::request::record::NewRecord;
 use crate::response::recorded::{Recorded, occurred};
+use crate::scope::policy::Verb;
+use crate::scope::start::Start;
 
 mod derived;
+mod held_person;
+mod person;
 mod standing;
 
 /// A legal hold that was set or lifted.
@@ -97,7 +101,8 @@ impl fmt::Display for WaitingErasure {
 
 impl Client {
     /// Puts a decision or a model under a legal hold, and waits until that is sealed. The other
-    /// [cases](HoldChange::cases) of its ID are held too. A warning names those that only quote it.
+    /// [cases](HoldChange::cases) of its ID are held too. A warning names those that only quote it, and
+    /// the other cases of its person.
     ///
     /// # Errors
     /// See [`Client::add_record`].
@@ -181,7 +186,8 @@ impl Client {
                     .push(format!("the hold may not cover {gap}"));
             }
         }
-        derived::set(self, change).await
+        let start = Start::id(self, Verb::Hold, &change.recorded.entry.subject).await?;
+        derived::set(self, change, start).await
     }
 
     async fn add_hold(

@@ -63,6 +63,15 @@ impl StandingHolds {
         only_stated(self.by_subject.values().flatten())
     }
 
+    /// Returns the hold that somebody has set on a case, or from which one of its holds is derived.
+    pub(super) fn behind(&self, case: &Subject) -> Option<&Entry> {
+        let holds = self.by_subject.get(case)?.iter();
+        let mut seqs =
+            holds.filter_map(|item| Some(origin(Record::of(&item.entry)?).unwrap_or(item.seq())));
+        let stated = seqs.find_map(|seq| self.stated(self.subject_at(seq)?).next())?;
+        Some(stated.entry)
+    }
+
     /// Returns the subjects that have only derived holds, with the entries that those name.
     pub(super) fn only_derived(&self) -> Vec<(&Subject, Vec<Seq>)> {
         let mut cases = Vec::new();

@@ -14,7 +14,8 @@ use crate::record::stored_form::StoredForm;
 use crate::request::record::NewRecord;
 
 /// Records that differ in one of these are about different events, so neither replaces the other.
-const EVENT_FIELDS: [&str; 4] = [
+const EVENT_FIELDS: [&str; 5] = [
+    field::CANDOR_TYPED_ID.name(),
     field::MODEL.name(),
     field::OCCURRED.name(),
     field::REVIEWER.name(),

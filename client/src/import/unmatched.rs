@@ -5,16 +5,20 @@ use std::collections::BTreeSet;
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_macros::compiled_once;
-use candor_records::schema::RecordKind;
+use candor_records::schema::{RecordKind, field};
+use candor_records::view::Record;
 use candor_records::{names, retraction};
 
 use super::case::Facet;
 use super::{ImportCheck, is_follow_up};
 use crate::client::Client;
 use crate::error::Error;
+use crate::join::ambiguity_warning;
 use crate::record::deduplicate::{ANY_KIND, SEARCHES_MAX, search_for};
 use crate::request::record::NewRecord;
 use crate::response::recorded::Recorded;
+use crate::scope::id::CaseSet;
+use crate::scope::policy::Verb;
 
 /// The IDs that are remembered, to bound memory.
 const TRACKED_MAX: usize = 100_000;
@@ -77,33 +81,73 @@ impl UnmatchedOutcomes {
 }
 
 impl Client {
-    /// Returns a warning if outcomes among these new records have no decision.
+    /// Returns a warning if outcomes among these new records have no decision, or if reviews or
+    /// outcomes have an ID that leads to several chats.
     ///
     /// It checks only sealed ones, because a search may miss the decision of any other. The records
     /// are in the ledger, so a search that is denied or fails is no error.
     #[doc(hidden)]
     #[compiled_once]
     pub async fn check_outcomes(&self, added: &[Recorded]) -> Option<String> {
-        let is_outcome = |entry: &Entry| kind_of(entry) == Some(RecordKind::Outcome.name());
-        let subjects: BTreeSet<_> = added
-            .iter()
-            .filter(|recorded| recorded.sealed.is_some() && is_outcome(&recorded.entry))
-            .map(|recorded| &recorded.entry.subject)
-            .filter(|subject| matches!(subject, Subject::Decision(_)))
-            .collect();
-        if subjects.is_empty() {
+        let sealed = added.iter().filter(|recorded| recorded.sealed.is_some());
+        let mut outcomes = BTreeSet::new();
+        let mut remarks = BTreeSet::new();
+        for record in sealed.filter_map(|recorded| Record::of(&recorded.entry)) {
+            let subject = &record.entry.subject;
+            let has_joined = record.has(field::CANDOR_TYPED_ID);
+            if !matches!(subject, Subject::Decision(_)) || has_joined {
+                continue;
+            }
+
+            if record.is_a(RecordKind::Outcome) {
+                outcomes.insert(subject);
+                remarks.insert(subject);
+            } else if record.is_a(RecordKind::Review) && self.privacy.joins_chats() {
+                remarks.insert(subject);
+            }
+        }
+        if remarks.is_empty() {
             return None;
         }
 
-        // Asking first keeps a denial out of the access trail.
-        let caller = self.caller().await.ok()?;
-        if caller.is_some_and(|caller| !caller.may("read")) {
+        if !self.may_search().await.ok()? {
             return None;
         }
-        self.find_unmatched(Vec::from_iter(subjects))
-            .await
-            .ok()?
-            .warning()
+
+        let mut unmatched = self.find_unmatched(Vec::from_iter(remarks)).await.ok()?;
+        let mut warnings = self.explain_ambiguous(&mut unmatched).await.ok()?;
+        unmatched
+            .subjects
+            .retain(|subject| outcomes.contains(subject));
+        warnings.extend(unmatched.warning());
+        (!warnings.is_empty()).then(|| warnings.join("; "))
+    }
+
+    /// Takes out the IDs that are not misspelt but ambiguous, and returns a warning for each.
+    async fn explain_ambiguous(
+        &self,
+        unmatched: &mut UnmatchedOutcomes,
+    ) -> Result<Vec<String>, Error> {
+        let ids = unmatched
+            .subjects
+            .iter()
+            .filter_map(|subject| match subject {
+                Subject::Decision(id) => Some(names::display(id).into_owned()),
+                _ => None,
+            });
+
+        let mut warnings = Vec::new();
+        for (id, set) in CaseSet::resolve_all(self, ids.collect()).await? {
+            let chats: Vec<_> = set.chats(Verb::Retention).map(|chat| &chat.id).collect();
+            if chats.len() > 1 || set.ensure_one_party().is_err() {
+                warnings.push(ambiguity_warning(&id, chats.into_iter()));
+                unmatched
+                    .subjects
+                    .remove(&Subject::Decision(names::name(&id)));
+            }
+        }
+        warnings.truncate(NAMED_MAX);
+        Ok(warnings)
     }
 
     async fn find_unmatched(&self, subjects: Vec<&Subject>) -> Result<UnmatchedOutcomes, Error> {

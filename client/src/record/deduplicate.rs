@@ -75,7 +75,7 @@ impl Deduplicator {
     /// # Errors
     /// See [`Error`].
     pub async fn find_duplicates(&mut self, records: &[NewRecord]) -> Result<Vec<bool>, Error> {
-        let records = self.parse_all(records);
+        let records = self.parse_all(records).await?;
         self.find_parsed(&records).await
     }
 
@@ -104,7 +104,7 @@ impl Deduplicator {
         records: &[NewRecord],
         earlier_forms: impl Fn(usize) -> Vec<Object>,
     ) -> Result<Vec<bool>, Error> {
-        let records = &self.parse_all(records);
+        let records = &self.parse_all(records).await?;
         self.fetch(records).await?;
 
         let state = self.client.inner.register.known();
@@ -126,9 +126,12 @@ impl Deduplicator {
         self.len > KNOWN_MAX
     }
 
-    fn parse_all(&self, records: &[NewRecord]) -> Vec<ParsedRecord> {
+    /// Returns the records as [`Client::add_records`] would store them, and in the same cases.
+    async fn parse_all(&self, records: &[NewRecord]) -> Result<Vec<ParsedRecord>, Error> {
         let parse = |record| self.client.parse_record(record);
-        records.iter().map(parse).collect()
+        let mut records: Vec<_> = records.iter().map(parse).collect();
+        self.client.place_repeated(&mut records).await?;
+        Ok(records)
     }
 
     /// Returns, for each record, whether the cache has it, and adds it if not. `by_source` selects
@@ -255,6 +258,16 @@ impl Client {
     /// Like [`Client::is_recorded_in`], for a record that has passed the intake.
     #[doc(hidden)]
     pub fn is_parsed_recorded_in(&self, parsed: &ParsedRecord, entry: &Entry) -> bool {
+        self.is_in_entry(parsed, entry, false)
+    }
+
+    /// Like [`Client::is_recorded_in`], but a record with a `source_id` is known by that alone.
+    pub(crate) fn is_duplicate_of(&self, record: &NewRecord, entry: &Entry) -> bool {
+        let has_source = field::SOURCE_ID.read(&record.record).is_some();
+        self.is_in_entry(&self.parse_record(record), entry, has_source)
+    }
+
+    fn is_in_entry(&self, parsed: &ParsedRecord, entry: &Entry, by_source: bool) -> bool {
         let record = &parsed.record;
         let subjects = [record.subject.clone(), normalize_subject(&record.subject)];
         let add = match &entry.body {
@@ -266,10 +279,11 @@ impl Client {
         fields.remove(COMMITMENT_FIELD);
 
         let mut deduplicator = Deduplicator::new(self.clone());
-        let known = HashSet::from([digest(&add.schema, fields)]);
+        let mut known = HashSet::from_iter(source_digest(&fields));
+        known.insert(digest(&add.schema, fields));
         deduplicator.known.insert(group_key(record), known);
         subjects.contains(&entry.subject)
-            && deduplicator.find_by(std::slice::from_ref(parsed), |_| false, |_| Vec::new())
+            && deduplicator.find_by(std::slice::from_ref(parsed), |_| by_source, |_| Vec::new())
                 == [true]
     }
 

@@ -23,9 +23,13 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
-    #[compiled_once]
     pub async fn flush_gateways(&self) -> Result<Vec<Gap>, Error> {
-        let deadline = Instant::now() + FLUSH_TIMEOUT;
+        self.flush_gateways_within(FLUSH_TIMEOUT).await
+    }
+
+    #[compiled_once]
+    pub(crate) async fn flush_gateways_within(&self, timeout: Duration) -> Result<Vec<Gap>, Error> {
+        let deadline = Instant::now() + timeout;
         let started = Mutex::new((String::new(), 0));
         loop {
             let state = match self.request_flush(&started).await {

@@ -41,6 +41,10 @@ pub enum Gap {
     FurtherBranches,
     /// The gateway with this name did not confirm that the calls it has answered are in the ledger.
     Gateway(String),
+    /// The case with this ID is related, such as a chat with the same session ID, and is left out.
+    RelatedCase(String),
+    /// More chats have a decision's ID as their session's than can be listed.
+    FurtherChats,
 }
 
 impl Gap {
@@ -56,6 +60,8 @@ impl Gap {
             Self::UnreadCalls(_) => "unread_calls",
             Self::FurtherBranches => "further_branches",
             Self::Gateway(_) => "gateway",
+            Self::RelatedCase(_) => "related_case",
+            Self::FurtherChats => "further_chats",
         }
     }
 
@@ -91,6 +97,14 @@ impl fmt::Display for Gap {
                 f,
                 "calls that may still wait in the journal of gateway `{}`, which is down or cut off",
                 escaped(name)
+            ),
+            Self::RelatedCase(id) => write!(
+                f,
+                "the case `{}`, which shares an ID with it: ask for that one by this name",
+                escaped(id)
+            ),
+            Self::FurtherChats => f.write_str(
+                "the chats that have this ID as their session's, which are too many to list",
             ),
             Self::FurtherBranches => f.write_str(
                 "further conversations with the same beginning, which are too many to list",

@@ -354,28 +354,8 @@ impl Client {
         Ok(entries)
     }
 
-    /// Like [`Client::spelled_searches`], and for all [cases](Client::cases) of a decision ID.
-    pub(crate) async fn searches(&self, search: &Search) -> Result<Vec<Search>, Error> {
-        let mut searches = self.spelled_searches(search).await?;
-        let Some(id) = &search.decision else {
-            return Ok(searches);
-        };
-
-        let typed = spellings(id);
-        for member in self.cases(id).await?.members() {
-            if !typed.contains(&member.id) {
-                let of_case = Search {
-                    decision: Some(member.id.clone()),
-                    ..search.clone()
-                };
-                searches.extend(self.spelled_searches(&of_case).await?);
-            }
-        }
-        Ok(searches)
-    }
-
     /// Returns a search for each combination of the names that the ledger may have stored.
-    pub(super) async fn spelled_searches(&self, search: &Search) -> Result<Vec<Search>, Error> {
+    pub(crate) async fn spelled_searches(&self, search: &Search) -> Result<Vec<Search>, Error> {
         let spellings_if_set =
             |name: &Option<String>| name.as_deref().map(spellings).unwrap_or_default();
 
@@ -603,6 +583,20 @@ fn to_wire(search: &Search, page_size: u32) -> wire::FindRequest {
         kind: name(&search.kind),
         page_size,
         ..wire::FindRequest::default()
+    }
+}
+
+pub(crate) fn by_decision(id: String) -> Search {
+    Search {
+        decision: Some(id),
+        ..Search::default()
+    }
+}
+
+pub(crate) fn by_trace(name: String) -> Search {
+    Search {
+        trace_id: Some(name),
+        ..Search::default()
     }
 }
 

@@ -1,6 +1,7 @@
 //! The keys by which a gateway links the turns of a conversation.
 
 use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_records::names;
 use candor_records::schema::field;
 use candor_records::turn::{KEY_DIGITS, KEY_PREFIX};
 use hmac::{KeyInit as _, Mac as _, SimpleHmac};
@@ -104,6 +105,17 @@ impl Client {
     #[doc(hidden)]
     pub fn session_key(&self, session: &str) -> String {
         self.link_secret().session_key(session)
+    }
+
+    /// Returns the values of `candor_typed_id` for an ID, the one to write first. Without a tenant key
+    /// it is a plain digest, because a token would tell no other client.
+    pub(crate) fn typed_id_keys(&self, id: &str) -> Vec<String> {
+        let id = names::normalise(id);
+        if self.key_ring().is_some() {
+            return self.session_keys(&id);
+        }
+        let digest = hex::encode(sha3_256(id.as_bytes()));
+        vec![format!("{KEY_PREFIX}{digest:.KEY_DIGITS$}")]
     }
 
     /// Returns a session's key under each key of the ring, newest first.

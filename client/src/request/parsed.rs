@@ -41,6 +41,8 @@ pub struct ParsedRecord {
     pub compressed: BTreeMap<String, Bytes>,
     /// The permanent fields that 0.2.0 stored for the same call, if it read them differently.
     pub(crate) released_fields: Option<Object>,
+    /// Whether it was looked up already if it belongs to a chat.
+    pub(crate) is_placed: bool,
 }
 
 impl GivenRecord<'_> {
@@ -102,6 +104,7 @@ impl ParsedRecord {
             record,
             warnings,
             released_fields,
+            is_placed: false,
             compressed: BTreeMap::new(),
         }
     }

@@ -13,9 +13,12 @@ use candor_records::retraction::is_binding;
 use super::runs::RunRecords;
 use crate::client::Client;
 use crate::error::{Error, list_cases};
+use crate::record::person::Gap;
+use crate::record::search::by_decision;
 use crate::request::options::ChangeOptions;
 use crate::response::recorded::Recorded;
-use crate::scope::id::{CaseLink, by_decision};
+use crate::scope::id::CaseSet;
+use crate::scope::policy::{Rule, Verb};
 
 /// What to retract.
 #[derive(Clone, Debug)]
@@ -40,6 +43,8 @@ pub struct RetractionPreview {
     /// For a run, its decisions that stay, each with the other run that has made it too. That is
     /// empty for a decision that was recorded outside any run.
     pub repeated: Vec<(Recorded, String)>,
+    /// The related cases that stay, such as a chat that has a decision's ID as its session's.
+    pub not_covered: Vec<Gap>,
     /// The run, if it shares decisions with another.
     shared_run: Option<String>,
 }
@@ -63,6 +68,15 @@ impl RetractionPreview {
         let named = list_cases(&cases);
         (!cases.is_empty())
             .then(|| format!("These stay, because another run has made them too: {named}"))
+    }
+
+    /// Names everything that stays although it is related: those decisions, and the cases that are
+    /// [not covered](Self::not_covered).
+    pub fn describe_remaining(&self) -> Option<String> {
+        let gaps = self.not_covered.iter();
+        let gaps = gaps.map(|gap| format!("The retraction does not cover {gap}"));
+        let sentences: Vec<_> = self.describe_repeated().into_iter().chain(gaps).collect();
+        (!sentences.is_empty()).then(|| sentences.join(". "))
     }
 
     /// Returns the number of cases that the records belong to.
@@ -90,8 +104,11 @@ impl Client {
         self.await_committed().await?;
         let mut of_run = RunRecords::default();
         let mut shared_run = None;
+        let mut not_covered = Vec::new();
         let found = match target {
-            RetractionTarget::Cases(ids) => Box::pin(self.records_of_cases(ids)).await?,
+            RetractionTarget::Cases(ids) => {
+                Box::pin(self.records_of_cases(ids, &mut not_covered)).await?
+            }
             RetractionTarget::Run(run) => {
                 of_run = Box::pin(self.find_run(run.trim())).await?;
                 shared_run = of_run.is_shared.then(|| run.trim().to_owned());
@@ -117,6 +134,7 @@ impl Client {
             records: found.into_values().collect(),
             already_retracted: retracted.len(),
             repeated,
+            not_covered,
             shared_run,
         })
     }
@@ -146,7 +164,12 @@ impl Client {
         }
     }
 
-    async fn records_of_cases(&self, ids: &[String]) -> Result<Vec<Recorded>, Error> {
+    /// Adds the cases that it only names to `gaps`.
+    async fn records_of_cases(
+        &self,
+        ids: &[String],
+        gaps: &mut Vec<Gap>,
+    ) -> Result<Vec<Recorded>, Error> {
         let mut parsed = Vec::new();
         for id in ids {
             let Ok(Subject::Decision(id)) = candor_records::parse_subject(id) else {
@@ -158,16 +181,19 @@ impl Client {
         for gap in self.flush_gateways().await? {
             tracing::warn!("the retraction does not cover {gap}");
         }
-        let mut sets = self.case_sets(parsed.iter().cloned().collect()).await?;
+        let mut sets = CaseSet::resolve_all(self, parsed.iter().cloned().collect()).await?;
         let mut searches = Vec::new();
         for id in &parsed {
             let set = match sets.remove(id) {
                 Some(set) if !set.members().is_empty() => set,
                 _ => self.cases(id).await?,
             };
-            set.ensure_one_party()?;
-            let members = set.members().iter();
-            let members = members.filter(|member| member.link != CaseLink::Call);
+            set.check(Verb::Retract)?;
+
+            let listed = set.with_rule(Verb::Retract, Rule::List);
+            let listed: BTreeSet<_> = listed.map(|member| member.id.clone()).collect();
+            gaps.extend(listed.into_iter().map(Gap::RelatedCase).chain(set.gap()));
+            let members = set.with_rule(Verb::Retract, Rule::Follow);
             searches.push((id, members.cloned().collect::<Vec<_>>()));
         }
 

@@ -26,6 +26,8 @@ pub struct Candidate {
     pub passage: Option<String>,
     /// The number of its records that have contents.
     readable: usize,
+    /// The number of those contents.
+    pub(crate) contents: usize,
 }
 
 /// Why records may belong to a person.
@@ -81,6 +83,10 @@ impl Candidate {
             reason,
             passage: None,
             readable: 1 + readable.count(),
+            contents: records
+                .iter()
+                .map(|record| inventory.readable(*record).len())
+                .sum(),
         })
     }
 
@@ -195,11 +201,9 @@ impl CandidateReview {
         self.includes_rest
     }
 
-    /// Includes a candidate that an ID ties to the person, unless it was excluded.
-    pub(crate) fn include_unasked(&mut self, entry: Seq) {
-        if !self.excluded.contains(&entry) {
-            self.included.insert(entry);
-        }
+    /// Whether an officer has said of this very candidate that it is somebody else's.
+    pub(crate) fn excludes(&self, candidate: &Candidate) -> bool {
+        self.excluded.contains(&candidate.entry) && !self.included.contains(&candidate.entry)
     }
 
     /// Adds the exclusions of earlier reviews. Only a candidate's own number overrules them.

@@ -3,31 +3,25 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use candor_ledger::entry::{Entry, Subject};
-use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
-use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_records::action::is_shareable_session;
-use candor_records::files::linked_by;
 use candor_records::inventory::Inventory;
 use candor_records::lineage::{Division, Follow, Lineage, is_turn};
-use candor_records::names;
 use candor_records::schema::RecordKind;
 use candor_records::turn::TurnMarks;
 use candor_records::view::Record;
 
+use super::{inventory_of, records_of};
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::person::Gap;
 use crate::response::trail::AuditTrail;
 use crate::scope::candidate::{Candidate, CandidateReason};
 use crate::scope::id::CaseSet;
-use crate::scope::links::aliases::{Names, persons};
+use crate::scope::links::aliases::Names;
 use crate::scope::links::branches::Branches;
 use crate::scope::links::copies::is_observed;
-use crate::scope::links::files::{self, OtherUsers};
 use crate::scope::links::nearby::{self, Sign};
-use crate::scope::links::strays;
 
 /// The most cases that are examined as other branches.
 const BRANCHES_MAX: usize = 1_000;
@@ -37,7 +31,7 @@ const CANDIDATE_CALLS_MAX: usize = 100;
 
 /// The records from which a survey starts.
 #[derive(Clone, Copy)]
-pub(crate) enum Start<'s> {
+pub(crate) enum Root<'s> {
     /// Those that name any of these pseudonyms.
     Person(&'s [String]),
     /// The calls that have this set's ID as their trace or session.
@@ -52,13 +46,9 @@ pub(crate) struct Survey {
     pub(crate) spared: BTreeSet<Seq>,
     /// The calls that only the person's words lead to.
     pub(crate) quoting: BTreeSet<Seq>,
-    /// The candidates that an ID ties to the person, by their entries.
-    pub(crate) stated: BTreeSet<Seq>,
     /// The starting cases of which only a part is the person's.
     pub(crate) divided: BTreeSet<Subject>,
     pub(crate) gaps: Vec<Gap>,
-    /// The steps by which the person's calls refer to files.
-    file_links: Vec<Entry>,
     /// The person's readable calls, case by case.
     own_calls: Vec<Entry>,
     /// The same for the closest candidates.
@@ -73,7 +63,7 @@ impl Survey {
     pub(crate) async fn new(
         client: &Client,
         cases: BTreeSet<Subject>,
-        start: Start<'_>,
+        root: Root<'_>,
         follow: Follow,
     ) -> Result<Self, Error> {
         let mut survey = Self {
@@ -84,7 +74,7 @@ impl Survey {
             let trail = client.trail_or_empty(case).await?;
             let records = records_of(&trail);
             let branches = Box::pin(Branches::find(client, &records)).await?;
-            let division = start.divide(&records, &branches.forks, follow);
+            let division = root.divide(&records, &branches.forks, follow);
             survey.add_own(&trail, &division, &branches);
         }
 
@@ -109,72 +99,6 @@ impl Survey {
         records.retain(|record| !part.contains(&record.entry.seq));
         self.spare(&records);
         self.divided.insert(trail.subject.clone());
-    }
-
-    /// Adds the cases that have the ID of one of the person's sessions, such as a review of her chat.
-    /// If strangers may have used that ID too, they are only candidates.
-    #[compiled_once]
-    pub(crate) async fn add_cases_of_sessions(&mut self, client: &Client) -> Result<(), Error> {
-        for id in client.session_ids(&self.own_calls).await?.into_values() {
-            let case = Subject::Decision(names::name(&id));
-            if name_problem(&names::name(&id)).is_some() || self.examined.contains(&case) {
-                continue;
-            }
-
-            let trail = client.trail_or_empty(&case).await?;
-            let records = records_of(&trail);
-            let names_nobody = records.iter().all(|record| persons(*record).is_empty());
-            let reason = CandidateReason::SameSession;
-            if names_nobody
-                && let Some(found) = Candidate::new(&records, &inventory_of(&trail), reason)
-            {
-                if !is_shareable_session(&id) {
-                    self.stated.insert(found.entry);
-                }
-                // The session's ID is erased with the chat, so the next erasure needs a note.
-                self.quoting.extend(&found.entries);
-                self.candidates.push(found);
-                self.examined.insert(case);
-            }
-        }
-        Ok(())
-    }
-
-    /// Lists the uploads of the person's files that name nobody. An erasure follows them itself.
-    #[compiled_once]
-    pub(crate) async fn list_uploads(&mut self, client: &Client) -> Result<(), Error> {
-        let links: Vec<_> = self.file_links.iter().filter_map(Record::of).collect();
-        for upload in files::find(client, &links).await? {
-            if upload.other_users != OtherUsers::Named
-                && self.examined.insert(upload.entry.subject.clone())
-            {
-                let trail = client.trail_or_empty(&upload.entry.subject).await?;
-                let records = Vec::from_iter(Record::of(&upload.entry));
-                let found = Candidate::new(&records, &inventory_of(&trail), CandidateReason::File);
-                self.candidates.extend(found);
-            }
-        }
-        Ok(())
-    }
-
-    /// Lists the reviews under the IDs of the person's calls. An erasure follows them itself.
-    #[compiled_once]
-    pub(crate) async fn list_reviews(&mut self, client: &Client) -> Result<(), Error> {
-        let calls: Vec<_> = self.own_calls.iter().filter_map(Record::of).collect();
-        for case in strays::find(client, &calls).await? {
-            if !self.examined.insert(case.clone()) {
-                continue;
-            }
-
-            let trail = client.trail_or_empty(&case).await?;
-            let records = records_of(&trail);
-            if records.iter().all(|record| persons(*record).is_empty()) {
-                let reason = CandidateReason::Review;
-                self.candidates
-                    .extend(Candidate::new(&records, &inventory_of(&trail), reason));
-            }
-        }
-        Ok(())
     }
 
     /// Adds the calls nearby that quote the person, and those that were `listed` as such before.
@@ -216,11 +140,6 @@ impl Survey {
         self.own_calls
             .extend(readable_calls(&division.own, &inventory));
         self.follow_links(&division.own, branches);
-        let links = division
-            .own
-            .iter()
-            .filter(|record| linked_by(**record).is_some());
-        self.file_links.extend(links.map(|link| link.entry.clone()));
 
         for line in &division.doubtful {
             self.divided.insert(trail.subject.clone());
@@ -305,7 +224,7 @@ impl Survey {
     }
 }
 
-impl Start<'_> {
+impl Root<'_> {
     pub(crate) fn divide<'e>(
         self,
         records: &[Record<'e>],
@@ -349,13 +268,4 @@ fn unnamed_lines<'e>(records: &[Record<'e>], branches: &Branches) -> Vec<Vec<Rec
             .all(|record| lineage.stated_persons(*record).is_empty())
     });
     lines
-}
-
-pub(crate) fn records_of(trail: &AuditTrail) -> Vec<Record<'_>> {
-    let entries = trail.entries.iter().map(|event| &event.entry);
-    entries.filter_map(Record::of).collect()
-}
-
-pub(crate) fn inventory_of(trail: &AuditTrail) -> Inventory<'_> {
-    Inventory::new(trail.entries.iter().map(|event| &event.entry))
 }

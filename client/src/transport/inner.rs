@@ -1,7 +1,7 @@
 //! The state shared by all calls of a client.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -62,6 +62,8 @@ pub(crate) struct Inner {
     pub(crate) penalties: Penalties,
     /// Whether the last change was told that a directory's backup is behind.
     pub(crate) is_backup_behind: AtomicBool,
+    /// The newest record that this client has added, or 0.
+    pub(crate) last_record: AtomicU64,
     pub(crate) misbehaviour_dir: PathBuf,
     /// Set once the log is proved to misbehave. Nothing is accepted from it afterwards.
     pub(crate) misbehaviour: OnceLock<Arc<Misbehaviour>>,

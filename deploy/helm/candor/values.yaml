@@ -118,9 +118,11 @@ policy: ""
 tenant: ""
 # The custom record fields that are permanent. All others are erasable.
 permanentFields: []
-# The settings `output_keys` and `keep_person_ids` of client.toml. `candor ops init` turns both on.
+# The settings `output_keys`, `keep_person_ids` and `join_chats` of client.toml. `candor ops init`
+# turns them on.
 outputKeys: false
 keepPersonIds: false
+joinChats: false
 
 gateway:
   enabled: false

@@ -13,6 +13,7 @@ use serde_json::{Map, Value};
 
 use crate::fields::{self, FieldType, field_of};
 use crate::json::{self, Exact, ExactMembers};
+use crate::mapping::convert;
 use crate::mapping::convert::{Converted, is_missing};
 use crate::privacy::{AGENT_FIELD, Fields, PrivacyPolicy, Storage, is_identifier};
 use crate::schema::{ModelEvent, RecordKind, field};
@@ -253,7 +254,7 @@ impl<'r> Intake<'r> {
 
         let mut by_alias = BTreeMap::new();
         for (name, value) in &self.fields.erasable {
-            let named = persons::further(name, value).into_iter();
+            let named = convert::further_persons(name, value).into_iter();
             let mut named: Vec<_> = named.map(|person| names::normalise(&person)).collect();
             named.retain(|person| further.contains(person));
             if !named.is_empty() {

@@ -10,7 +10,6 @@ use serde_json::{Map, Value};
 
 use crate::fields::{field_of, fold_name};
 use crate::list::{self, Spelled};
-use crate::mapping::convert::{self, is_missing};
 use crate::names;
 
 /// The field in which the SDK gets the persons.
@@ -116,15 +115,6 @@ pub(crate) fn admits_further(name: &str) -> bool {
 /// `user_id`.
 pub(crate) fn is_further_alias(name: &str) -> bool {
     field_of(name) == FIELD && admits_further(name) && !STAFF.contains(&fold_name(name).as_str())
-}
-
-/// Returns the persons in such an alias, or none for any other field.
-pub(crate) fn further(name: &str, value: &Value) -> Vec<String> {
-    if !is_further_alias(name) || is_missing(None, value) {
-        return Vec::new();
-    }
-    let converted = convert::persons(value).ok();
-    converted.as_ref().and_then(of).unwrap_or_default()
 }
 
 /// Returns the warning that such an alias has named a person.

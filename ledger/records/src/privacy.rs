@@ -132,6 +132,7 @@ pub struct PrivacyPolicy {
     is_quiet: bool,
     keeps_person_ids: bool,
     keeps_digests: bool,
+    joins_chats: bool,
 }
 
 impl PrivacyPolicy {
@@ -171,6 +172,19 @@ impl PrivacyPolicy {
     pub fn with_digests(mut self, are_kept: bool) -> Self {
         self.keeps_digests = are_kept;
         self
+    }
+
+    /// Sets whether a review or an outcome is stored in the one chat or call that its ID leads to,
+    /// if that ID has no records of its own. The ID, which may be personal, is then not permanent.
+    #[must_use]
+    pub fn with_joined_chats(mut self, are_joined: bool) -> Self {
+        self.joins_chats = are_joined;
+        self
+    }
+
+    /// Returns what [`with_joined_chats`](Self::with_joined_chats) has set.
+    pub fn joins_chats(&self) -> bool {
+        self.joins_chats
     }
 
     /// Returns the permanent fields that are to be kept among the erasable ones too.
@@ -328,6 +342,7 @@ fn is_bookkeeping(name: &str, value: &Value) -> bool {
         field::CANDOR_UNRETURNED,
     ];
     let texts = [field::CANDOR_RULE, field::CANDOR_RUN];
+    let entries = [field::CANDOR_SEEN, field::CANDOR_STRAY];
     let lists = [
         field::CANDOR_ERASABLE,
         field::CANDOR_EVALUATIONS,
@@ -344,7 +359,7 @@ fn is_bookkeeping(name: &str, value: &Value) -> bool {
         Value::Array(_) => {
             lists.iter().any(|field| field.name() == name) && all_texts(value, &is_permanent_line)
         }
-        _ => name == field::CANDOR_SEEN.name() && value.is_u64(),
+        _ => entries.iter().any(|field| field.name() == name) && value.is_u64(),
     }
 }
 

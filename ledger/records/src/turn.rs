@@ -159,10 +159,13 @@ impl fmt::Display for TurnId {
 
 /// Whether a field holds a turn's lookup key or marks, which mean nothing to a reader.
 pub fn is_link_field(kind: &str, name: &str, value: &Value) -> bool {
+    let keys = [
+        field::CALL_ID.name(),
+        field::CANDOR_TYPED_ID.name(),
+        field::CONVERSATION.name(),
+    ];
     match value {
-        Value::String(text)
-            if name == field::CALL_ID.name() || name == field::CONVERSATION.name() =>
-        {
+        Value::String(text) if keys.contains(&name) => {
             let digits = text.strip_prefix(KEY_PREFIX);
             digits.is_some_and(|digits| is_hex(digits, KEY_DIGITS))
         }

@@ -208,7 +208,7 @@ fn a_name_that_means_something_else_loses_no_value_and_changes_none() {
                 l-1,manual review,712,success,income,arrears,7.0,C-9\nl-2,refusé,0,open,,,nan,\n";
     let erasable = json!({"status": "success", "reason": "income", "reason_2": "arrears", "customer_id": "C-9"});
     let expected = [
-        json!({"id": "l-1", "prediction": "manual review", "score": 712, "person": "7", "erasable": erasable}),
+        json!({"id": "l-1", "prediction": "manual review", "score": 712, "person": ["7", "C-9"], "erasable": erasable}),
         json!({"id": "l-2", "prediction": "refusé", "score": 0, "erasable": {"status": "open", "user_id": "nan"}}),
     ];
     assert_eq!(import(text, "").unwrap(), expected);
@@ -299,11 +299,6 @@ fn a_file_that_leaves_a_field_open_lists_the_options_that_settle_it() {
             "--map prediction=result | --map prediction=y_pred | --without prediction",
             "map.prediction = 'y_pred'",
         ),
-        (
-            "id,model,customer_id,user_id\n7,m,c-1,clerk\n",
-            "--map person=user_id | --map person=customer_id",
-            "map.person = 'customer_id'",
-        ),
     ] {
         assert_eq!(options(text, ""), expected);
         assert_eq!(options(text, settled), "", "{text}");
@@ -376,7 +371,7 @@ fn a_file_that_the_first_release_accepted_is_imported_with_a_note() {
         ("id,model,y_pred\n7,m,1\n", "--map prediction=y_pred"),
         (
             "id,model,customer_id,user_id\n7,m,c,u\n",
-            "`user_id` is taken",
+            "`customer_id` names a further person",
         ),
         (
             "id,kind,tool,round\n7,tool,t,final\n",

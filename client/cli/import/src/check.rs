@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use candor_client::internal::{Joining, move_to_cases};
 use candor_client::{
     Client, Error, ExportSurvey, ImportCheck, ImportedFile, NewRecord, Repetition, RowChange,
     RowConflict,
@@ -76,6 +77,8 @@ pub(crate) struct Checker {
     withheld: Option<Position>,
     /// Whether this checker has made the preflight, so that no other import has run since.
     has_seen_all: bool,
+    /// Whether it has had its one chance to wait for the calls in gateways' journals.
+    has_waited: bool,
 }
 
 impl Checker {
@@ -87,6 +90,7 @@ impl Checker {
             choices,
             withheld: None,
             has_seen_all: false,
+            has_waited: false,
         }
     }
 
@@ -94,6 +98,7 @@ impl Checker {
     pub(crate) fn rewind(&mut self) {
         self.ledger.rewind();
         self.has_seen_all = true;
+        self.has_waited = false;
         self.withheld = None;
     }
 
@@ -104,7 +109,7 @@ impl Checker {
         first_entries: &BTreeMap<usize, Seq>,
         mut pass: Pass<'_>,
     ) -> Result<Vec<Disposition>, Error> {
-        self.client.move_to_cases(&mut batch.records).await?;
+        self.move_to_cases(batch).await?;
 
         let rows = batch.records.iter().zip(&batch.sources);
         // Release 0.1.0 spelled some versions differently, and they are part of a model's subject.
@@ -123,6 +128,29 @@ impl Checker {
             self.decide(record, source, file, &mut pass)
         });
         Ok(dispositions.collect())
+    }
+
+    /// Moves the records whose ID leads to a chat, so that they are compared with what that has.
+    async fn move_to_cases(&mut self, batch: &mut Batch) -> Result<(), Error> {
+        let typed: Vec<_> = batch
+            .records
+            .iter()
+            .map(|record| record.subject.clone())
+            .collect();
+        let joining = Joining {
+            may_repeat: true,
+            may_wait: !std::mem::replace(&mut self.has_waited, true),
+        };
+        let warnings = move_to_cases(&self.client, &mut batch.records, joining).await?;
+        batch.stats.notes.extend(warnings);
+
+        let rows = batch.records.iter().zip(&mut batch.sources);
+        for ((record, source), typed) in rows.zip(typed) {
+            if record.subject != typed {
+                source.form = self.client.stored_form(record);
+            }
+        }
+        Ok(())
     }
 
     /// Decides what becomes of a record. One that is to be added counts as present for later rows.

@@ -68,6 +68,7 @@ pub(crate) async fn run(
             }
         };
         retries.record_progress();
+        summary.add_notes(std::mem::take(&mut batch.stats.notes));
 
         let rows = batch.records.iter().zip(&batch.sources);
         for (disposition, (record, source)) in dispositions.into_iter().zip(rows) {

@@ -269,6 +269,7 @@ impl Upload<'_> {
                 Pass::Upload(&self.survey),
             )
             .await?;
+        self.summary.add_notes(mem::take(&mut batch.stats.notes));
 
         let unfiltered = mem::replace(batch, Batch::numbered(batch.number));
         for ((record, source), disposition) in unfiltered

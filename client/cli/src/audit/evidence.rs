@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::bail;
+use candor_client::internal::{Verb, cases_to_export};
 use candor_client::{
     AuditTrail, Client, ErrorCode, EvidenceSet, GetOptions, Lookup, Moment, PastOutcome, TenantKey,
     WaitFor,
@@ -260,7 +261,10 @@ async fn trails_to_export(
     connection: &Connection,
     subject: &Subject,
 ) -> anyhow::Result<(AuditTrail, Vec<AuditTrail>)> {
-    let (first, further) = match (client.trails_to_export(subject).await, subject) {
+    let cases = match (
+        cases_to_export(client, Verb::Evidence, subject).await,
+        subject,
+    ) {
         // A decision without records is an unknown subject, but results may be cached for it.
         (Err(error), Subject::Decision(id))
             if error.error_code() == Some(ErrorCode::UnknownFingerprint) =>
@@ -281,8 +285,11 @@ async fn trails_to_export(
         (trails, _) => trails?,
     };
 
-    require_entries(&first)?;
-    Ok((first, further))
+    require_entries(&cases.first)?;
+    for gap in cases.left_out {
+        eprintln!("warning: the evidence does not cover {gap}");
+    }
+    Ok((cases.first, cases.further))
 }
 
 /// A cached value as the nodes have it.

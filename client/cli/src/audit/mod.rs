@@ -150,7 +150,7 @@ pub(crate) fn auditlog(args: &AuditlogArgs, output: Output) -> anyhow::Result<Ex
         let subject = client.subject(&args.subject).await?;
         let timeline = Timeline::read(&client, &args.connection, &subject, args.as_of).await?;
         let set = client.cases_of(&subject).await?;
-        let others = client.other_cases(&set, timeline.trail()).await?;
+        let others = candor_client::internal::other_cases(&client, &set, timeline.trail()).await?;
         if !others.is_empty() {
             eprintln!(
                 "note: this ID also stands for {}",

@@ -20,6 +20,7 @@ use crate::common::session::{self, Connection};
 #[command(after_help = "\
 Examples:
   candor hold set loan-17 --approver legal --reason matter-2026-114
+  candor hold set --person customer-58213 --approver legal
   candor hold lift loan-17 --approver legal")]
 pub(crate) enum Command {
     /// Keep all contents of a case, also later ones, from erasure and expiry.
@@ -36,7 +37,11 @@ pub(crate) enum Command {
 #[derive(Args)]
 pub(crate) struct ChangeArgs {
     /// ID of the case, or of its session. `model:NAME/VERSION` stands for a model's own records.
-    case: String,
+    #[arg(required_unless_present = "person")]
+    case: Option<String>,
+    /// In place of a case: all cases of this person, also later ones.
+    #[arg(long, conflicts_with = "case")]
+    person: Option<String>,
     /// Who has decided this. It is permanent.
     #[arg(long)]
     approver: String,
@@ -54,25 +59,40 @@ pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode>
             Command::List { connection } => return list(&connection.client()?, output).await,
         };
         let client = args.connection.client()?;
-        let subject = super::parse_subject(&args.case)?;
-        let reason = args.reason.as_deref();
-
-        let (label, change) = if matches!(command, Command::Set(_)) {
-            if !args.case.starts_with("decision:") {
-                require_records(&client, &subject).await?;
-            }
-            (
-                "on hold",
-                client.set_hold(&subject, &args.approver, reason).await?,
-            )
+        if matches!(command, Command::Set(_)) {
+            print_change("on hold", &set(&client, args).await?, output)
         } else {
-            (
-                "lifted",
-                client.lift_hold(&subject, &args.approver, reason).await?,
-            )
-        };
-        print_change(label, &change, output)
+            print_change("lifted", &lift(&client, args).await?, output)
+        }
     })
+}
+
+async fn set(client: &Client, args: &ChangeArgs) -> anyhow::Result<HoldChange> {
+    let reason = args.reason.as_deref();
+    if let Some(person) = &args.person {
+        return Ok(client
+            .set_person_hold(person, &args.approver, reason)
+            .await?);
+    }
+
+    let case = args.case.as_deref().unwrap_or_default();
+    let subject = super::parse_subject(case)?;
+    if !case.starts_with("decision:") {
+        require_records(client, &subject).await?;
+    }
+    Ok(client.set_hold(&subject, &args.approver, reason).await?)
+}
+
+async fn lift(client: &Client, args: &ChangeArgs) -> anyhow::Result<HoldChange> {
+    let reason = args.reason.as_deref();
+    if let Some(person) = &args.person {
+        return Ok(client
+            .lift_person_hold(person, &args.approver, reason)
+            .await?);
+    }
+
+    let subject = super::parse_subject(args.case.as_deref().unwrap_or_default())?;
+    Ok(client.lift_hold(&subject, &args.approver, reason).await?)
 }
 
 /// A hold under a wrong ID looks like protection, and gives none.

@@ -189,6 +189,9 @@ impl Arguments {
     async fn retract_target(&self, target: &RetractionTarget) -> anyhow::Result<RetractionPreview> {
         let client = self.connection.client()?;
         let preview = client.preview_retraction(target).await?;
+        for gap in &preview.not_covered {
+            eprintln!("warning: the retraction does not cover {gap}");
+        }
         let has_effect = preview.records.len() + preview.repeated.len() > 0;
         if !self.dry_run
             && has_effect

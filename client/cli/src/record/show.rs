@@ -5,12 +5,15 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use candor_client::find::Reader;
-use candor_client::{CaseMember, Client, ErrorCode, Recorded, Search, Story};
+use candor_client::internal::{Verb, cases_to_export, cases_to_follow, cases_to_show, is_remark};
+use candor_client::{Client, ErrorCode, Gap, Recorded, Search, Story};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::rules::ID_FIELDS;
 use candor_records::privacy::encode_name;
+use candor_records::schema::field::CANDOR_STRAY;
 use candor_records::transcript::Transcript;
+use candor_records::view::Record;
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -124,6 +127,14 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         timelines_json.push(fields);
     }
 
+    for stray in uncounted_strays(&timelines) {
+        eprintln!(
+            "warning: no verdict counts the {} in entry {}, because it is outside its chat; if it \
+             matters, the console offers to file it there",
+            stray.body.kind, stray.entry.seq
+        );
+    }
+
     let mut fields = timelines_json.remove(0);
     if let Some(fields) = fields.as_object_mut() {
         fields.insert("matches".to_owned(), matches_json.into());
@@ -131,6 +142,26 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         fields.insert("more".to_owned(), matches.more.into());
     }
     output.print(fields, || text.into_text())
+}
+
+/// Returns the reviews and outcomes that are shown beside a chat, and that nobody has filed in it.
+fn uncounted_strays(timelines: &[Timeline]) -> Vec<Record<'_>> {
+    let cases = timelines.iter().map(|timeline| {
+        let entries = timeline.story.trail.entries.iter();
+        let records = entries.filter_map(|event| Record::of(&event.entry));
+        records.collect::<Vec<_>>()
+    });
+    let (chats, strays): (Vec<_>, Vec<_>) =
+        cases.partition(|records| records.iter().any(|record| record.is_model_use()));
+    if chats.is_empty() {
+        return Vec::new();
+    }
+
+    let copies = chats.iter().flatten();
+    let filed: Vec<_> = copies.filter_map(|copy| copy.get(CANDOR_STRAY)).collect();
+    let mut strays = strays.concat();
+    strays.retain(|stray| is_remark(&stray.body.kind) && !filed.contains(&stray.entry.seq.0));
+    strays
 }
 
 impl Arguments {
@@ -186,16 +217,23 @@ impl Arguments {
             .iter()
             .map(|timeline| &timeline.story.trail)
             .collect();
-        for case in client.attached_cases(&trails).await? {
+        let (further, named) = cases_to_show(&client, &trails).await?;
+        for id in further {
             if self.html.is_some() {
                 eprintln!(
                     "warning: a page has only one case, so this lacks the reviews and outcomes \
                      under `{}`; `candor evidence` includes them",
-                    escaped(&case.id)
+                    escaped(&id)
                 );
-            } else {
-                timelines.extend(self.read_timeline(&client, &case.subject(), output).await?);
+            } else if !wants_files {
+                timelines.extend(
+                    self.read_timeline(&client, &Subject::Decision(id), output)
+                        .await?,
+                );
             }
+        }
+        for id in named {
+            eprintln!("warning: this does not cover {}", Gap::RelatedCase(id));
         }
         Ok((timelines, matches))
     }
@@ -215,18 +253,23 @@ impl Arguments {
             set = client.cases_of(subject).await?;
         }
 
+        if !wants_files || set.members().is_empty() {
+            let ids = cases_to_follow(&set, Verb::Show).into_iter();
+            return Ok(ids.take(self.limit.into()).collect());
+        }
+
         if self.html.is_some() {
             set.ensure_single()?;
-        } else if wants_files && !set.members().is_empty() {
-            client.trails_to_export(subject).await?;
         }
-        let members = set.members().iter().map(CaseMember::subject);
-        let limit = if wants_files {
-            usize::MAX
-        } else {
-            self.limit.into()
-        };
-        Ok(members.take(limit).collect())
+        let mut cases = cases_to_export(client, Verb::Evidence, subject).await?;
+        for gap in cases.left_out {
+            eprintln!("warning: the file does not cover {gap}");
+        }
+        if self.html.is_some() {
+            cases.further.clear();
+        }
+        let trails = std::iter::once(cases.first).chain(cases.further);
+        Ok(trails.map(|trail| trail.subject).collect())
     }
 
     /// Finds the records of the calls with this ID, for up to `--limit` subjects.

@@ -61,7 +61,15 @@ impl ClientDirectory {
             directory.copy_settings(&source, &["permanent_fields", "erasable_fields"]);
         }
         // Another tenant's programs are as new as those of this one.
-        directory.copy_settings(&source, &["output_keys", "keep_person_ids", "keep_digests"]);
+        directory.copy_settings(
+            &source,
+            &[
+                "output_keys",
+                "keep_person_ids",
+                "keep_digests",
+                "join_chats",
+            ],
+        );
 
         let needs_key = KEYED_RIGHTS.iter().any(|right| holder.may(right));
         let own_key = Connection::read(&source_path)?.tenant_key_file;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use candor_client::internal::{ExportedCases, Verb, cases_to_export, other_cases};
 use candor_client::{
     AnchorOptions, AuditTrail, CaseMember, CaseSet, Client, Error, ErrorCode, EvidenceSet, Gap,
     Search, outputs_in_cache,
@@ -71,7 +72,7 @@ pub(super) fn evidence_operation() -> ApiOperation {
         description: "Returns a file that proves the case's entries, at most 10,000, to anyone with \
             the trust policy. If the ID stands for several cases of one person, the file has them all. \
             The header `x-candor-not-covered` names each gateway whose calls may be missing. \
-            `x-candor-warning` names a credential among the contents, or an answer that only the cache has. Needs the right `read`, \
+            `x-candor-warning` names a related case that is left out, a credential among the contents, or an answer that only the cache has. Needs the right `read`, \
             `audit` or, without contents, `entries`.",
         example: "",
         takes_key: false,
@@ -210,7 +211,7 @@ async fn show(call: ApiCall, query: CaseQuery) -> Result<Case, Problem> {
 
     Ok(Case {
         subject: story.trail.subject.to_string(),
-        other_cases: call.client.other_cases(&set, &story.trail).await?,
+        other_cases: other_cases(&call.client, &set, &story.trail).await?,
         on_hold: story.trail.hold().is_some(),
         summary: CaseSummary::new(&story.case(), &story.approvals()),
         judgement: story.judge(&query.approvers()).to_json(),
@@ -324,8 +325,12 @@ async fn get_evidence(call: ApiCall, query: EvidenceQuery) -> Result<Evidence, P
     }
     check_size(client, &subject, &set).await?;
 
-    let trails = client.trails_to_export(&subject).await;
-    let (first, further) = trails.map_err(|error| unknown_case(&subject, error))?;
+    let cases = cases_to_export(client, Verb::Evidence, &subject).await;
+    let ExportedCases {
+        first,
+        further,
+        left_out,
+    } = cases.map_err(|error| unknown_case(&subject, error))?;
     let with_contents = query.contents == Some(true);
     let mut _memory = None;
     if with_contents {
@@ -339,6 +344,8 @@ async fn get_evidence(call: ApiCall, query: EvidenceQuery) -> Result<Evidence, P
     }
 
     let mut warnings = Vec::from_iter(set.files().find_map(credentials::warning_for_evidence));
+    let left_out = left_out.iter().take(MAX_WARNINGS);
+    warnings.extend(left_out.map(|gap| format!("the evidence does not cover {gap}")));
     if with_contents {
         warnings.extend(set.files().flat_map(outputs_in_cache).take(MAX_WARNINGS));
     }

@@ -54,7 +54,7 @@ struct Retraction {
     records: Vec<Record>,
     /// The number of those that were retracted before.
     already_retracted: usize,
-    /// The gateways whose journals may have further records of the case.
+    /// The gateways whose journals may have further records of the case, and the related cases that stay.
     not_covered: Vec<String>,
 }
 
@@ -102,6 +102,10 @@ async fn retract(call: ApiCall, request: RetractionRequest) -> Result<Retraction
     Ok(Retraction {
         records: Record::from_entries(client, &records).await?,
         already_retracted: preview.already_retracted,
-        not_covered: gaps.iter().map(ToString::to_string).collect(),
+        not_covered: gaps
+            .iter()
+            .chain(&preview.not_covered)
+            .map(ToString::to_string)
+            .collect(),
     })
 }

@@ -1,5 +1,6 @@
 //! Writes valid records once: through the journal, or directly with the caller's token.
 
+use candor_client::internal::{Joining, move_to_cases};
 use candor_client::{ChangeOptions, Error, NewRecord, Recorded, Search};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Subject, tenant};
@@ -99,6 +100,8 @@ pub(super) async fn to_ledger(
         call.reader().read_barrier().await?;
     }
 
+    // An earlier attempt is in the case that its ID has led to.
+    move_to_cases(&call.client, &mut records, Joining::REPEATED).await?;
     let searches: Vec<_> = records
         .iter()
         .zip(sources)

@@ -118,7 +118,7 @@ class Client(Cache):
         for hold in _of_kind("hold", outcomes):
             to_hold_change(hold, self._connection.describe_hold(hold))
 
-        added = _of_kind("outcome", outcomes)
+        added = _of_kind("outcome", outcomes) + _of_kind("review", outcomes)
         if added and (warning := self._connection.check_outcomes(added)):
             warn(warning)
         return outcomes
@@ -464,7 +464,7 @@ class AsyncClient(AsyncCache):
         for hold in _of_kind("hold", outcomes):
             to_hold_change(hold, await self._connection.describe_hold(hold))
 
-        added = _of_kind("outcome", outcomes)
+        added = _of_kind("outcome", outcomes) + _of_kind("review", outcomes)
         if added and (warning := await self._connection.check_outcomes(added)):
             warn(warning)
         return outcomes

@@ -7,10 +7,12 @@ use candor_records::action::is_shareable_session;
 use candor_records::schema::{RecordKind, field};
 use candor_records::view::Record;
 
-use super::{CaseLink, CaseSet, by_decision};
+use super::{CaseLink, CaseSet};
 use crate::client::Client;
 use crate::error::Error;
+use crate::record::search::by_decision;
 use crate::request::record::Search;
+use crate::scope::policy::Link;
 
 /// One person under one tenant key, or several who are named together.
 struct Party<'e> {
@@ -26,11 +28,8 @@ pub(super) async fn ambiguity(
     own: &[Record<'_>],
     linked: &[Record<'_>],
 ) -> Result<Option<&'static str>, Error> {
-    if set
-        .members
-        .iter()
-        .all(|member| member.link == CaseLink::Own)
-    {
+    let is_apart = |route| matches!(route, Link::Own | Link::Namesake | Link::StrangersNamesake);
+    if set.members.iter().all(|member| is_apart(member.route)) {
         return Ok(None);
     }
 
@@ -49,12 +48,17 @@ pub(super) async fn ambiguity(
 
     let is_unnamed = |link| {
         let is_named = |case: Subject| parties.iter().any(|party| party.cases.contains(&case));
-        let members = set.with_link(link);
+        let members = set.with_route(link);
         members.filter(|member| !is_named(member.subject())).count()
     };
-    let has_strangers = (is_shareable && is_unnamed(CaseLink::Session) > 1)
-        || is_unnamed(CaseLink::Trace) > 1
-        || set.with_link(CaseLink::Call).count() > 1;
+    let has_strangers = (is_shareable && is_unnamed(Link::Session) > 1)
+        || is_unnamed(Link::Trace) > 1
+        || set
+            .members
+            .iter()
+            .filter(|member| member.link == CaseLink::Call)
+            .count()
+            > 1;
     if has_strangers {
         return Ok(Some("it leads to several that may be different people's"));
     }
@@ -84,6 +88,44 @@ pub(super) async fn ambiguity(
         }
     }
     Ok(are_several(&parties, is_shareable).then_some("it leads to several persons"))
+}
+
+/// Says of each chat beside an exact case whether it may be a stranger's. `linked` are the records
+/// that have led to those chats.
+pub(super) fn mark_namesakes(set: &mut CaseSet, own: &[Record<'_>], linked: &[Record<'_>]) {
+    let is_shareable = is_shareable_session(&set.id);
+    let is_copied = has_several_senders(linked, is_shareable);
+    let mut chats: Vec<_> = set
+        .members
+        .iter_mut()
+        .filter(|member| member.link != CaseLink::Own)
+        .collect();
+    let unnamed = chats.iter().filter(|chat| chat.persons.is_empty()).count();
+
+    for chat in &mut chats {
+        let mut parties = Vec::new();
+        add_own(&mut parties, own);
+        let names_somebody = !parties.is_empty();
+        let subject = chat.subject();
+        for record in linked
+            .iter()
+            .filter(|record| record.entry.subject == subject)
+        {
+            add(&mut parties, Party::of(*record));
+        }
+
+        let is_own = if chat.persons.is_empty() {
+            unnamed == 1 || (!is_shareable && chat.link == CaseLink::Session)
+        } else {
+            names_somebody && !are_several(&parties, is_shareable)
+        };
+        // Whoever names the same person has copied nothing that is a stranger's.
+        chat.route = if is_own && !(is_copied && chat.persons.is_empty()) {
+            Link::Namesake
+        } else {
+            Link::StrangersNamesake
+        };
+    }
 }
 
 impl<'e> Party<'e> {

@@ -5,7 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use candor_ledger::entry::tenant;
+use candor_ledger::entry::{Entry, tenant};
+use candor_records::retraction;
 use candor_records::schema::{CaptureMethod, RecordKind, field};
 use candor_records::view::Record;
 
@@ -18,6 +19,42 @@ pub(crate) struct Names<'c> {
     /// The names for which a link says that the person's is another.
     aliases: BTreeSet<&'c str>,
     by_span: BTreeMap<&'c str, Record<'c>>,
+}
+
+/// The records of a case, by whom they are about.
+pub(crate) struct Partition<'c> {
+    pub(crate) own: Vec<Record<'c>>,
+    pub(crate) others: Vec<Record<'c>>,
+    /// Whether the case knows the person by another name too.
+    pub(crate) has_aliases: bool,
+}
+
+impl<'c> Partition<'c> {
+    /// Without a person, all records are the target's own.
+    pub(crate) fn new(records: Vec<Record<'c>>, pseudonyms: Option<&[String]>) -> Self {
+        let Some(pseudonyms) = pseudonyms else {
+            return Self {
+                own: records,
+                others: Vec::new(),
+                has_aliases: false,
+            };
+        };
+
+        let names = Names::new(pseudonyms.iter().map(String::as_str).collect(), &records);
+        let entries: Vec<_> = records.iter().map(|record| record.entry).collect();
+        let is_named =
+            |entry: &Entry| Record::of(entry).is_some_and(|record| names.has_any(&persons(record)));
+        let handed_over = retraction::recorded_again(&entries, is_named);
+        let (others, own) = records.iter().copied().partition(|record: &Record<'c>| {
+            names.is_about_another(*record)
+                || handed_over.is_some_and(|first| record.entry.seq >= first)
+        });
+        Self {
+            own,
+            others,
+            has_aliases: names.has_aliases(),
+        }
+    }
 }
 
 impl<'c> Names<'c> {
@@ -40,7 +77,7 @@ impl<'c> Names<'c> {
         }
     }
 
-    pub(crate) fn has_aliases(&self) -> bool {
+    fn has_aliases(&self) -> bool {
         !self.aliases.is_empty()
     }
 

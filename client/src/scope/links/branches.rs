@@ -18,8 +18,8 @@ use candor_records::view::Record;
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::record::search::by_trace;
 use crate::scope::candidate::CandidateReason;
-use crate::scope::id::by_trace;
 use crate::scope::links::aliases::persons;
 
 /// The most records that are read under one ID. A prompt's example can have millions of branches.
@@ -113,16 +113,19 @@ fn linking_ids<'e>(records: &[Record<'e>]) -> BTreeMap<String, Vec<(Record<'e>, 
         };
 
         add(Some(branch_key(span)), Relation::Continuation);
-        // A thousand chats may follow the answer "Hello, how can I help?". If a call that names Ann
-        // has continued hers, the other 999 are not her conversation, so they are not looked up.
-        if !continued_by_name.contains(span) {
+        // A thousand chats may follow the answer "Hello, how can I help?". If Ann's has a session ID,
+        // or a call that names her has continued it, the other 999 are not her conversation.
+        let has_session = call.has(field::CONVERSATION);
+        if !has_session && !continued_by_name.contains(span) {
             add(marks.answer_key(), Relation::Continuation);
         }
         if marks.follows.is_none() {
-            add(
-                marks.guessed.clone().or(marks.stated.clone()),
-                Relation::Origin,
-            );
+            let guessed = if has_session {
+                None
+            } else {
+                marks.guessed.clone()
+            };
+            add(guessed.or(marks.stated.clone()), Relation::Origin);
         }
         if let Some(session) = call.get(field::CONVERSATION)
             && sessions.insert((session, persons(*call)))

@@ -15,11 +15,10 @@ use candor_records::view::Record;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::record::search::NextPage;
+use crate::record::search::{NextPage, by_decision, by_trace};
 use crate::request::record::Search;
-use crate::scope::id::{by_decision, by_trace};
 use crate::scope::links::aliases::persons;
-use crate::scope::links::strays;
+use crate::scope::policy;
 
 /// The entries on either side of a call among which a span without a link is looked for.
 const BLOCK_ENTRIES: u32 = 100;
@@ -40,6 +39,8 @@ pub(crate) struct Copies {
 pub(crate) struct RelatedCase {
     /// The IDs of its records that repeat a call.
     copies: BTreeSet<String>,
+    /// Those of them that no ID ties to the call.
+    likely: BTreeSet<String>,
     /// Whether it is the case of a trace that the calls are part of.
     is_trace: bool,
     /// Whether that trace also led to a case of somebody else.
@@ -93,9 +94,6 @@ impl Copies {
 
         let mut copies = Self::default();
         copies.add_named_after(client, subject, &traces).await?;
-        for case in strays::find(client, &calls).await? {
-            copies.cases.entry(case).or_default().is_trace = true;
-        }
         copies.add_by_id(client, subject, &calls).await?;
         let of_traces = search(client, traces).await?;
         copies.add_from_traces(of_traces, subject, &calls, names);
@@ -140,7 +138,7 @@ impl Copies {
                 && is_report(record)
                 && persons(record).is_empty()
             {
-                self.add(record, record_id(&record.body.record));
+                self.add(record, record_id(&record.body.record), true);
             }
         }
         Ok(())
@@ -173,7 +171,9 @@ impl Copies {
                         .get(field::SAME_CALL_AS)
                         .is_some_and(|span| spans.contains(span))
                     {
-                        self.add(link, link.get(field::PARENT_SPAN_ID));
+                        let is_certain =
+                            Link::from_fields(&link.body.record) == Some(Link::SameCall);
+                        self.add(link, link.get(field::PARENT_SPAN_ID), is_certain);
                     }
                 }
                 Some(record) if is_in_case_of_its_trace(record) => {
@@ -252,23 +252,37 @@ impl Copies {
                     self.cases
                         .entry(span.entry.subject.clone())
                         .or_insert(uncertain);
-                    self.add(span, record_id(&span.body.record));
+                    self.add(span, record_id(&span.body.record), false);
                 }
             }
         }
         Ok(())
     }
 
-    fn add(&mut self, record: Record<'_>, id: Option<&str>) {
+    fn add(&mut self, record: Record<'_>, id: Option<&str>, is_certain: bool) {
         let case = self.cases.entry(record.entry.subject.clone()).or_default();
-        case.copies.extend(id.map(str::to_owned));
+        let Some(id) = id else {
+            return;
+        };
+
+        let is_new = case.copies.insert(id.to_owned());
+        if is_certain {
+            case.likely.remove(id);
+        } else if is_new {
+            case.likely.insert(id.to_owned());
+        }
     }
 }
 
 impl RelatedCase {
-    pub(crate) fn has_copy(&self, record: Record<'_>) -> bool {
-        is_report(record)
-            && record_id(&record.body.record).is_some_and(|id| self.copies.contains(id))
+    /// Returns the link to a record that repeats a call.
+    pub(crate) fn link_of(&self, record: Record<'_>) -> Option<policy::Link> {
+        let id = record_id(&record.body.record).filter(|id| self.copies.contains(*id))?;
+        match (is_report(record), self.likely.contains(id)) {
+            (false, _) => None,
+            (true, false) => Some(policy::Link::Copy),
+            (true, true) => Some(policy::Link::LikelyCopy),
+        }
     }
 
     /// Whether all of the case belongs to the calls: it is their trace, and nobody else's.
@@ -287,7 +301,7 @@ impl RelatedCase {
                     is_uncertain |= link == Link::PossiblySameCall;
                 }
                 // One MCP session can serve many persons.
-                None if self.has_copy(record) => {
+                None if self.link_of(record).is_some() => {
                     is_trace |= is_in_case_of_its_trace(record) && !record.is_a(RecordKind::Tool);
                 }
                 // A proxied call that names nobody may be another user's.

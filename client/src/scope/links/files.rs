@@ -11,7 +11,7 @@ use candor_records::view::Record;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::scope::id::by_trace;
+use crate::record::search::by_trace;
 use crate::scope::links::aliases::persons;
 
 /// The most uses of one file that are read. A file with more has other users.

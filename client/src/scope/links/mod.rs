@@ -1,11 +1,13 @@
-//! One file for each way in which records lead to others.
+//! One file for each way in which records lead to others. None of them decides what a verb does.
 
-pub(crate) mod aliases;
-pub(crate) mod branches;
-pub(crate) mod copies;
-pub(crate) mod files;
-pub(crate) mod nearby;
-pub(crate) mod nested;
-pub(crate) mod sessions;
-pub(crate) mod spans;
-pub(crate) mod strays;
+pub(super) mod aliases;
+pub(super) mod branches;
+pub(crate) mod calls;
+pub(super) mod copies;
+pub(super) mod files;
+pub(super) mod nearby;
+pub(super) mod nested;
+pub(super) mod outputs;
+pub(super) mod people;
+pub(super) mod sessions;
+pub(super) mod spans;

@@ -16,7 +16,8 @@ use candor_records::view::Record;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::scope::id::by_trace;
+use crate::record::search::by_trace;
+use crate::scope::policy;
 
 /// The most ancestors of a span that are examined. Parents may form a cycle.
 const ANCESTORS_MAX: usize = 64;
@@ -49,6 +50,14 @@ struct Trace<'e> {
 }
 
 impl Beneath {
+    pub(crate) fn link(&self) -> policy::Link {
+        if self.is_shared {
+            policy::Link::SharedSpan
+        } else {
+            policy::Link::Span
+        }
+    }
+
     pub(crate) fn part(&self) -> Option<BTreeSet<Seq>> {
         let seqs = self.entries.iter().map(|entry| entry.seq);
         self.is_shared.then(|| seqs.collect())

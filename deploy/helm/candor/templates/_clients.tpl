@@ -28,6 +28,9 @@ client.toml: |
   {{- if $root.Values.keepPersonIds }}
   keep_person_ids = true
   {{- end }}
+  {{- if $root.Values.joinChats }}
+  join_chats = true
+  {{- end }}
   {{- if $root.Values.secrets.tenantKey }}
   tenant_key_file = "tenant.key"
   {{- end }}

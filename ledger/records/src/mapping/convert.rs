@@ -113,6 +113,19 @@ pub(crate) fn persons(value: &Value) -> Result<Value, String> {
         .collect()
 }
 
+/// Returns the persons in a [further alias](crate::persons::is_further_alias), or none for any other
+/// field.
+pub(crate) fn further_persons(name: &str, value: &Value) -> Vec<String> {
+    if !crate::persons::is_further_alias(name) || is_missing(None, value) {
+        return Vec::new();
+    }
+    let converted = persons(value).ok();
+    converted
+        .as_ref()
+        .and_then(crate::persons::of)
+        .unwrap_or_default()
+}
+
 /// Reads the id of a decision or a person.
 pub(crate) fn identifier(value: &Value) -> Result<String, String> {
     let text = scalar_text(value)?;

@@ -4,6 +4,7 @@ use serde_json::{Map, Value};
 
 use super::convert::{convert_single, persons};
 use crate::fields::{self, FieldType, Match};
+use crate::mapping::convert;
 use crate::number::DecimalMark;
 use crate::privacy::is_reference;
 
@@ -37,7 +38,7 @@ pub fn apply_aliases(kind: &str, fields: &mut Map<String, Value>) {
             admits_further |=
                 found.field == crate::persons::FIELD && crate::persons::admits_further(&name);
         } else if admits_further && let Some(value) = fields.get(&name) {
-            further_persons.extend(crate::persons::further(&name, value));
+            further_persons.extend(convert::further_persons(&name, value));
         }
     }
     if !further_persons.is_empty() {

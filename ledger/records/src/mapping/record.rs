@@ -124,7 +124,7 @@ impl MappedRecord {
             } else if let Some(value) = value
                 && self.admits_further_persons
             {
-                further_persons.extend(persons::further(&source.field, value));
+                further_persons.extend(convert::further_persons(&source.field, value));
             }
         }
 

@@ -183,7 +183,9 @@ fields! {
     CANDOR_RUN: Text = "candor_run", "Id of the call of a wrapped model that wrote the record";
     CANDOR_SCHEMA: Flag = "candor_schema", "Whether the tool is only a schema for structured output";
     CANDOR_SEEN: Count = "candor_seen", "Latest decision or review that the reviewer saw";
+    CANDOR_STRAY: Count = "candor_stray", "Entry of the stray record that this one files in its chat";
     CANDOR_TURN: Json = "candor_turn", "Keyed digests by which a gateway recognises the next turn";
+    CANDOR_TYPED_ID: Text = "candor_typed_id", "Digest of the ID under which the record was added, if it joined a chat";
     CANDOR_UNRETURNED: Flag = "candor_unreturned", "Whether the prediction is the model's own label, which its caller never got";
     CAPTURE: CaptureMethod = "capture", "How the record was captured";
     CATEGORY: Text = "category", "The `category` of several kinds";

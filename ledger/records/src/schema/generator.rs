@@ -28,7 +28,7 @@ const OTHER_KINDS: [&str; 6] = [
 
 /// The constant, type, name and title of their fields, and of the members of other fields.
 #[rustfmt::skip]
-const OTHER_FIELDS: [[&str; 4]; 26] = [
+const OTHER_FIELDS: [[&str; 4]; 28] = [
     ["ASSIGNEE", "Text", "assignee", "New owner of a finding"],
     ["BASIS", "Text", "basis", "Identifier of the facts on which a finding was closed"],
     ["CANDOR_ACTION", "Json", "candor_action", "Keyed digests by which a gateway recognises other reports of a call"],
@@ -41,7 +41,9 @@ const OTHER_FIELDS: [[&str; 4]; 26] = [
     ["CANDOR_RUN", "Text", "candor_run", "Id of the call of a wrapped model that wrote the record"],
     ["CANDOR_SCHEMA", "Flag", "candor_schema", "Whether the tool is only a schema for structured output"],
     ["CANDOR_SEEN", "Count", "candor_seen", "Latest decision or review that the reviewer saw"],
+    ["CANDOR_STRAY", "Count", "candor_stray", "Entry of the stray record that this one files in its chat"],
     ["CANDOR_TURN", "Json", "candor_turn", "Keyed digests by which a gateway recognises the next turn"],
+    ["CANDOR_TYPED_ID", "Text", "candor_typed_id", "Digest of the ID under which the record was added, if it joined a chat"],
     ["CANDOR_UNRETURNED", "Flag", "candor_unreturned", "Whether the prediction is the model's own label, which its caller never got"],
     ["FINDING", "Text", "finding", "Id of a finding"],
     ["FINDING_KIND", "Text", "finding_kind", "Cause of a finding"],

@@ -1,4 +1,4 @@
-//! The checks of a client configuration: its trust policy and its key ring.
+//! The checks of a client configuration: its trust policy, its key ring and its settings.
 
 use anyhow::Context as _;
 use candor_client::{Fault, KeyRing};
@@ -80,6 +80,26 @@ pub(super) async fn check_key_ring(config: &dyn ClientConfig) -> anyhow::Result<
         client.key_ring(),
         &register,
     )])
+}
+
+/// Checks that a client's reviews join their chats.
+///
+/// It is no warning if they do not: an upgrade alone must not change the doctor's exit status.
+pub(super) fn check_chats(config: &dyn ClientConfig) -> anyhow::Result<Vec<Finding>> {
+    let name = config.file()?;
+    let name = name.display();
+    Ok(vec![if config.client()?.privacy_policy().joins_chats() {
+        Check::Chats.ok(format!(
+            "`{name}` stores a review under a session's ID in that chat"
+        ))
+    } else {
+        Check::Chats.skipped(
+            format!(
+                "`{name}` lacks `join_chats`, so no verdict counts a review under a session's ID"
+            ),
+            "if you record chats, set `join_chats = true` there: docs/reference/ids.md",
+        )
+    }])
 }
 
 fn compare_with_register(name: &str, ring: Option<&KeyRing>, register: &Register) -> Finding {

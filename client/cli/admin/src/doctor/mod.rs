@@ -138,6 +138,8 @@ impl Installation<'_> {
                 Check::KeyRing,
                 clients::check_key_ring(client).boxed_local(),
             ));
+            let chats = async { clients::check_chats(client) };
+            checks.push(self.run_check(Check::Chats, chats.boxed_local()));
         }
 
         checks.push(self.run_check(Check::Tokens, access::check_tokens(self).boxed_local()));

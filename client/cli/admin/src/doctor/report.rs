@@ -15,6 +15,7 @@ pub enum Check {
     Rules,
     Policy,
     KeyRing,
+    Chats,
     Tokens,
     Quotas,
     Backup,

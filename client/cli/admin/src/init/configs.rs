@@ -136,6 +136,7 @@ pub(super) fn client(plan: &Plan, tenant: &str, token: &str, checkpoint: &str) -
             set("output_keys", json!(true));
             set("keep_person_ids", json!(true));
             set("keep_digests", json!(true));
+            set("join_chats", json!(true));
         }
         if let Some(anchor) = plan.hosts_with(Role::Anchor).next() {
             set("index", json!(url(anchor, INDEX_PORT)));

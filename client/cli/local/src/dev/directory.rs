@@ -142,7 +142,9 @@ impl DevDirectory {
                         # A cached call keeps its person's ID, encrypted and erasable, for `candor cache recipients`.\n\
                         keep_person_ids = true\n\
                         # A digest of your own, such as `input_hash`, can be read back from the erasable content.\n\
-                        keep_digests = true\n";
+                        keep_digests = true\n\
+                        # A review or an outcome under the ID of a session or a call is stored in that chat.\n\
+                        join_chats = true\n";
         Ok(file::replace(
             &config,
             fs::read_to_string(&config)? + settings,

@@ -243,6 +243,8 @@ output_keys = true
 keep_person_ids = true
 # A digest of your own, such as `input_hash`, can be read back from the erasable content.
 keep_digests = true
+# A review or an outcome under the ID of a session or a call is stored in that chat.
+join_chats = true
 "#
     )
 }

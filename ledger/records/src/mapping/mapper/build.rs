@@ -10,7 +10,7 @@ use super::{Assignment, Mapper};
 use crate::fields::{self, FieldType, snake_case};
 use crate::json::ExactMembers;
 use crate::mapping::Columns;
-use crate::mapping::convert::{convert, identifier, is_missing};
+use crate::mapping::convert::{convert, further_persons, identifier, is_missing};
 use crate::mapping::explicit::move_explanation_reference;
 use crate::mapping::path::{as_text, embedded_json};
 use crate::mapping::record::{MappedRecord, Source};
@@ -78,7 +78,7 @@ pub(super) fn records(
     for (column, value) in rest {
         if main.admits_further_persons
             && vocabulary == Vocabulary::Import
-            && !persons::further(&column, &value).is_empty()
+            && !further_persons(&column, &value).is_empty()
         {
             notes.push(format!(
                 "column `{}` names a further person, so erasing either person erases the row's \

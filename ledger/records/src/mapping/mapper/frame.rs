@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use super::ambiguous::map_option;
 use super::{Assignment, Mapper, build};
 use crate::fields::{self, FieldType, field_of, fold_name};
-use crate::mapping::convert::{convert, is_missing};
+use crate::mapping::convert::{convert, further_persons, is_missing};
 use crate::mapping::record::persons_in;
 use crate::mapping::vocabulary::released_frame_field;
 use crate::mapping::{Alternatives, Columns, Mapping, Source};
@@ -199,7 +199,7 @@ impl FrameMapper {
 
     fn add_further_aliases(&mut self, values: &mut Map<String, Value>, rest: &Columns) {
         for (column, value) in rest {
-            let further = persons::further(column, value);
+            let further = further_persons(column, value);
             if !further.is_empty() {
                 self.warnings.insert(persons::further_warning(column));
                 persons::gather(values, further);

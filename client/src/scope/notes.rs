@@ -18,10 +18,9 @@ use candor_records::view::Record;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::record::search::NextPage;
+use crate::record::search::{NextPage, by_trace};
 use crate::request::options::ChangeOptions;
 use crate::request::record::NewRecord;
-use crate::scope::id::by_trace;
 
 const LISTED: &str = "candor_listed";
 const EXCLUDED: &str = "candor_excluded";
@@ -30,16 +29,16 @@ const EXCLUDED: &str = "candor_excluded";
 const NUMBERS_MAX: usize = 256;
 
 #[derive(Default)]
-pub(super) struct CandidateNotes {
+pub(crate) struct CandidateNotes {
     /// The `call_id` of new notes.
     key: Option<String>,
-    pub(super) listed: BTreeSet<Seq>,
-    pub(super) excluded: BTreeSet<Seq>,
+    pub(crate) listed: BTreeSet<Seq>,
+    pub(crate) excluded: BTreeSet<Seq>,
 }
 
 impl CandidateNotes {
     /// Reads the notes on a target that has these names in requests.
-    pub(super) async fn load(client: &Client, targets: &[String]) -> Result<Self, Error> {
+    pub(crate) async fn load(client: &Client, targets: &[String]) -> Result<Self, Error> {
         let keys: Vec<_> = targets.iter().map(|target| key_of(target)).collect();
         let searches: Vec<_> = keys.iter().map(|key| by_trace(id_name(key))).collect();
         let found = client.find_rest(NextPage::new(searches)).await?;
@@ -59,7 +58,7 @@ impl CandidateNotes {
     }
 
     /// Records those of these entries that no note lists yet.
-    pub(super) async fn add_listed(
+    pub(crate) async fn add_listed(
         &self,
         entries: &BTreeSet<Seq>,
         client: &Client,
@@ -70,7 +69,7 @@ impl CandidateNotes {
     }
 
     /// The same for the candidates that were found to be somebody else's.
-    pub(super) async fn add_excluded(
+    pub(crate) async fn add_excluded(
         &self,
         entries: &BTreeSet<Seq>,
         client: &Client,

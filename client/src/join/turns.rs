@@ -13,9 +13,10 @@ use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::error::{Error, Fault};
+use crate::record::search::{by_decision, by_trace};
 use crate::request::record::NewRecord;
 use crate::response::recorded::Recorded;
-use crate::scope::id::{by_decision, by_trace, is_proxied_call};
+use crate::scope::id::is_proxied_call;
 
 /// The time for which a record waits for its turn's call. A call that takes longer is streaming, or
 /// waits for an earlier turn. The gateway then finds the record, and puts the call beside it.
@@ -89,13 +90,8 @@ impl Client {
     }
 
     /// Moves each record that has a turn's ID to the case of that turn, and each hold that has a
-    /// session's ID to the case of that session. [`Client::add_records`] does this itself,
-    /// but a search for duplicates must come after it.
-    ///
-    /// # Errors
-    /// See [`Client::turn_cases`].
-    #[doc(hidden)]
-    pub async fn move_to_cases(
+    /// session's ID to the case of that session.
+    pub(super) async fn move_by_ids(
         &self,
         records: &mut [impl BorrowMut<NewRecord>],
     ) -> Result<(), Error> {

@@ -1,0 +1,313 @@
+//! What only Candor's own programs need. Unstable.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use candor_ledger::entry::{Body, Entry, Subject};
+use candor_ledger::ids::Seq;
+use candor_macros::compiled_once;
+use candor_records::names;
+
+use crate::client::Client;
+use crate::erase::request_targets;
+use crate::error::Error;
+pub use crate::join::{Joining, join_parsed, move_to_cases, typed_id_key};
+use crate::record::person::Gap;
+use crate::response::trail::AuditTrail;
+use crate::scope::candidate::Candidate;
+use crate::scope::id::{CaseLink, CaseSet};
+pub use crate::scope::links::calls::{is_remark, names_of as names_of_call};
+use crate::scope::notes::CandidateNotes;
+pub use crate::scope::policy::{Link, Rule, Verb};
+use crate::scope::start::Start;
+use crate::scope::walk::Walk;
+use crate::scope::{Scope, inventory_of};
+
+/// The cases of an export or a report.
+pub struct ExportedCases {
+    /// The ID's own case, if it has one.
+    pub first: AuditTrail,
+    /// The others.
+    pub further: Vec<AuditTrail>,
+    /// The related cases that it only names.
+    pub left_out: Vec<Gap>,
+}
+
+/// What belongs to a person, beyond the cases that name them.
+#[derive(Default)]
+pub struct PersonScope {
+    /// By case, the records that an ID ties to the person.
+    pub linked: BTreeMap<Subject, Vec<Entry>>,
+    /// What only may be theirs.
+    pub candidates: Vec<Candidate>,
+    /// What was not searched.
+    pub gaps: Vec<Gap>,
+    /// The entries by which they have written or got a cached output.
+    outputs: Vec<Entry>,
+}
+
+/// Returns the lifecycles that [`Verb::Evidence`] or [`Verb::Report`] covers.
+///
+/// # Errors
+/// [`Error::SeveralCases`] if that might disclose somebody else's records.
+#[compiled_once]
+pub async fn cases_to_export(
+    client: &Client,
+    verb: Verb,
+    subject: &Subject,
+) -> Result<ExportedCases, Error> {
+    let start = Start::id(client, verb, subject).await?;
+    let mut left_out = Vec::from_iter(start.set.gap());
+    let mut trails = Vec::new();
+    if !start.set.members().is_empty() {
+        let scope = Scope::of(client, start).await?;
+        left_out.extend(
+            scope
+                .named()
+                .into_iter()
+                .filter_map(|(_, case)| id_of(case))
+                .map(Gap::RelatedCase),
+        );
+        trails = scope
+            .cases()
+            .map(|member| Arc::clone(&member.trail))
+            .collect();
+    }
+
+    let mut trails = trails.into_iter().map(Arc::unwrap_or_clone);
+    let first = match trails.next() {
+        Some(first) => first,
+        None => client.auditlog(&subject.to_string()).await?,
+    };
+    Ok(ExportedCases {
+        first,
+        further: trails.collect(),
+        left_out,
+    })
+}
+
+/// Returns the cases of an ID that a verb covers, each once.
+pub fn cases_to_follow(set: &CaseSet, verb: Verb) -> Vec<Subject> {
+    let mut seen = BTreeSet::new();
+    let cases = set
+        .with_rule(verb, Rule::Follow)
+        .map(crate::CaseMember::subject);
+    cases.filter(|case| seen.insert(case.clone())).collect()
+}
+
+/// Returns the IDs of the further cases to show with these, and of those to name.
+///
+/// # Errors
+/// See [`Error`].
+#[compiled_once]
+pub async fn cases_to_show(
+    client: &Client,
+    shown: &[&AuditTrail],
+) -> Result<(Vec<String>, Vec<String>), Error> {
+    let scope = Scope::of(client, Start::cases(Verb::Show, shown)).await?;
+    let further = scope.cases().filter(|member| member.link != Link::Own);
+    let further = further.filter_map(|member| id_of(&member.trail.subject));
+    let named = scope
+        .named()
+        .into_iter()
+        .filter_map(|(_, case)| id_of(case));
+    Ok((further.collect(), named.collect()))
+}
+
+/// Returns the IDs of the cases that a reader must be told of, who sees only one case of a set.
+///
+/// # Errors
+/// See [`Error`].
+pub async fn other_cases(
+    client: &Client,
+    set: &CaseSet,
+    shown: &AuditTrail,
+) -> Result<Vec<String>, Error> {
+    let mut others = set.others(&shown.subject);
+    let (further, named) = cases_to_show(client, &[shown]).await?;
+    for id in further.into_iter().chain(named) {
+        if !others.contains(&id) {
+            others.push(id);
+        }
+    }
+    Ok(others)
+}
+
+/// Returns what an access request covers beyond the person's own cases, and what it only lists.
+///
+/// # Errors
+/// See [`Error`].
+#[compiled_once]
+pub async fn person_scope(
+    client: &Client,
+    person: &str,
+    reads_contents: bool,
+) -> Result<PersonScope, Error> {
+    let coverage = client.coverage(person).await?;
+    let start = Start::person(client, Verb::Access, coverage.names()).await?;
+    let own: BTreeSet<_> = start.subjects().into_iter().collect();
+    let notes = CandidateNotes::load(client, &request_targets(coverage)).await?;
+
+    let mut walk = Walk::new(client, start);
+    walk.review = walk.review.after(&notes.excluded);
+    walk.reads_contents = reads_contents;
+    walk.follow_links().await?;
+    walk.search_quotations(&notes.listed).await?;
+    let scope = walk.finish();
+
+    let mut found = PersonScope {
+        candidates: scope
+            .candidates
+            .into_iter()
+            .map(|(_, candidate)| candidate)
+            .collect(),
+        gaps: scope.gaps,
+        outputs: scope.outputs,
+        ..PersonScope::default()
+    };
+    found
+        .candidates
+        .retain(|candidate| !notes.excluded.contains(&candidate.entry));
+    for member in scope.members {
+        if !own.contains(&member.trail.subject) && !member.seqs.is_empty() {
+            let entries = found
+                .linked
+                .entry(member.trail.subject.clone())
+                .or_default();
+            entries.extend(member.records().iter().map(|record| record.entry.clone()));
+        }
+        found.outputs.extend(member.outputs);
+    }
+    Ok(found)
+}
+
+impl PersonScope {
+    /// Counts the person's cached outputs that are not erased.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn count_outputs(&self, client: &Client) -> Result<usize, Error> {
+        let mut by_result = BTreeMap::<_, BTreeSet<_>>::new();
+        for entry in &self.outputs {
+            let digests = by_result.entry(&entry.subject).or_default();
+            match &entry.body {
+                Body::Write(write) => digests.insert(write.output_hash),
+                Body::ReadHit(hit) => digests.insert(hit.output_hash),
+                _ => false,
+            };
+        }
+
+        let mut count = 0;
+        for (result, digests) in by_result {
+            let trail = client.lifecycle(result.clone()).await?;
+            let inventory = inventory_of(&trail);
+            count += digests
+                .iter()
+                .filter(|digest| !inventory.is_erased(digest))
+                .count();
+        }
+        Ok(count)
+    }
+}
+
+/// Returns the chats and calls that each of these cases is a stray of, by its stored ID. That is
+/// none for a case with a matter of its own. An ID with too many chats is left out.
+///
+/// # Errors
+/// See [`Error`].
+#[compiled_once]
+pub async fn chats_of(
+    client: &Client,
+    verb: Verb,
+    cases: &[String],
+) -> Result<BTreeMap<String, Vec<String>>, Error> {
+    let typed = |id: &String| names::display(id).into_owned();
+    let sets = CaseSet::resolve_all(client, cases.iter().map(typed).collect()).await?;
+
+    let mut chats = BTreeMap::new();
+    for id in cases {
+        if let Some(set) = sets.get(&typed(id)) {
+            let ids = set.chats(verb).map(|chat| chat.id.clone());
+            chats.insert(id.clone(), ids.collect());
+        }
+    }
+    Ok(chats)
+}
+
+/// Returns the values of which a call has one among its [`names_of_call`] if this stored ID leads to it.
+pub fn names_of_id(client: &Client, id: &str) -> Vec<String> {
+    let mut names = client.session_keys(&names::display(id));
+    names.push(id.to_owned());
+    names
+}
+
+/// Like [`Client::extend_holds`], and for those of these cases that are strays of a held chat.
+///
+/// # Errors
+/// See [`Error`].
+pub async fn extend_holds(client: &Client, cases: &[String]) -> Result<Option<Seq>, Error> {
+    let ids: Vec<_> = cases
+        .iter()
+        .map(|id| names::display(id).into_owned())
+        .collect();
+    client
+        .add_missing_holds(&client.missing_holds(&ids).await?)
+        .await
+}
+
+fn id_of(case: &Subject) -> Option<String> {
+    match case {
+        Subject::Decision(id) => Some(id.clone()),
+        _ => None,
+    }
+}
+
+/// The methods of 0.5.0 whose code is now in this module.
+#[doc(hidden)]
+impl Client {
+    pub async fn trails_to_export(
+        &self,
+        subject: &Subject,
+    ) -> Result<(AuditTrail, Vec<AuditTrail>), Error> {
+        let cases = cases_to_export(self, Verb::Evidence, subject).await?;
+        Ok((cases.first, cases.further))
+    }
+
+    pub async fn attached_cases(
+        &self,
+        trails: &[&AuditTrail],
+    ) -> Result<Vec<crate::CaseMember>, Error> {
+        let (ids, _) = cases_to_show(self, trails).await?;
+        let typed = ids.iter().map(|id| names::display(id).into_owned());
+        let sets = CaseSet::resolve_all(self, typed.collect()).await?;
+        let members = sets.values().flat_map(CaseSet::members);
+        Ok(members
+            .filter(|member| member.link == CaseLink::Own)
+            .cloned()
+            .collect())
+    }
+
+    pub async fn other_cases(
+        &self,
+        set: &CaseSet,
+        shown: &AuditTrail,
+    ) -> Result<Vec<String>, Error> {
+        other_cases(self, set, shown).await
+    }
+
+    pub async fn case_sets(
+        &self,
+        ids: BTreeSet<String>,
+    ) -> Result<BTreeMap<String, CaseSet>, Error> {
+        CaseSet::resolve_all(self, ids).await
+    }
+
+    pub async fn report_candidates(
+        &self,
+        person: &str,
+        may_read_contents: bool,
+    ) -> Result<(Vec<Candidate>, Vec<Gap>), Error> {
+        let scope = person_scope(self, person, may_read_contents).await?;
+        Ok((scope.candidates, scope.gaps))
+    }
+}

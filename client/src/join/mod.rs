@@ -1,0 +1,400 @@
+//! Stores a review or an outcome in the chat or call that its ID leads to.
+//!
+//! A case is judged from its own entries, so a stop under `chat-17` counts only if it is in the case
+//! that the gateway chose for that session. The record notes a digest of the typed ID, by which
+//! searches and retries find it. Where the writer cannot tell, the record stays where it is.
+
+use std::borrow::BorrowMut;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::escape::escaped;
+use candor_ledger::fingerprint::name_problem;
+use candor_ledger::ids::Seq;
+use candor_ledger::search_names;
+use candor_macros::compiled_once;
+use candor_records::names;
+use candor_records::schema::{RecordKind, field};
+use candor_records::view::Record;
+
+use crate::client::Client;
+use crate::error::{Error, Fault, list_cases};
+use crate::record::person::stated_persons;
+use crate::record::search::{NextPage, by_decision, by_trace};
+use crate::request::parsed::ParsedRecord;
+use crate::request::record::NewRecord;
+use crate::scope::id::CaseSet;
+use crate::scope::links::calls::{is_remark, names_of};
+use crate::scope::policy::{Link, Verb};
+
+mod turns;
+
+/// The longest wait for the calls that gateways have answered, and not yet recorded.
+const GATEWAY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The size of the first page of the records that were added under one ID.
+const JOINED_PAGE_SIZE: u32 = 64;
+
+/// What kind of writer asks.
+#[derive(Clone, Copy, Debug)]
+pub struct Joining {
+    /// Whether it looks for duplicates next. A record then goes where its earlier copy went.
+    pub may_repeat: bool,
+    /// Whether it may wait for gateways. A gateway would wait for itself.
+    pub may_wait: bool,
+}
+
+impl Joining {
+    /// A program that adds new records.
+    pub const NEW: Self = Self {
+        may_repeat: false,
+        may_wait: true,
+    };
+
+    /// One that may have added them before.
+    pub const REPEATED: Self = Self {
+        may_repeat: true,
+        may_wait: true,
+    };
+}
+
+/// A case that a record could join, with the pseudonyms that its calls have.
+type Chats = BTreeMap<String, BTreeSet<String>>;
+
+/// Moves each record to the case that its ID stands for: that of a turn, of a held session, or of a
+/// review's chat. Returns a warning for each ID that leads to several chats.
+///
+/// # Errors
+/// Fails only while the ledger is unavailable.
+pub async fn move_to_cases(
+    client: &Client,
+    records: &mut [impl BorrowMut<NewRecord>],
+    joining: Joining,
+) -> Result<Vec<String>, Error> {
+    client.move_by_ids(records).await?;
+    let records = records.iter_mut().map(BorrowMut::borrow_mut).collect();
+    join(client, records, joining).await
+}
+
+/// Does the same for reviews and outcomes alone, and spares [`Client::add_parsed`] those lookups.
+///
+/// # Errors
+/// See [`move_to_cases`].
+pub async fn join_parsed(
+    client: &Client,
+    records: impl IntoIterator<Item = &mut ParsedRecord>,
+    joining: Joining,
+) -> Result<Vec<String>, Error> {
+    let mut unplaced = Vec::new();
+    for parsed in records {
+        if !std::mem::replace(&mut parsed.is_placed, true) {
+            unplaced.push(&mut parsed.record);
+        }
+    }
+    join(client, unplaced, joining).await
+}
+
+impl Client {
+    /// Moves each record that has a turn's ID to the case of that turn, each hold that has a
+    /// session's ID to the case of that session, and each review and outcome to its chat.
+    /// [`Client::add_records`] does this itself, but a search for duplicates must come after it.
+    ///
+    /// # Errors
+    /// See [`Client::turn_cases`].
+    #[doc(hidden)]
+    pub async fn move_to_cases(
+        &self,
+        records: &mut [impl BorrowMut<NewRecord>],
+    ) -> Result<(), Error> {
+        move_to_cases(self, records, Joining::REPEATED)
+            .await
+            .map(drop)
+    }
+
+    pub(crate) async fn place_new(&self, records: &mut [NewRecord]) -> Result<(), Error> {
+        log_warnings(&move_to_cases(self, records, Joining::NEW).await?);
+        Ok(())
+    }
+
+    pub(crate) async fn place_new_parsed(&self, records: &mut [ParsedRecord]) -> Result<(), Error> {
+        self.move_by_ids(records).await?;
+        log_warnings(&join_parsed(self, records, Joining::NEW).await?);
+        Ok(())
+    }
+
+    pub(crate) async fn place_repeated(&self, records: &mut [ParsedRecord]) -> Result<(), Error> {
+        join_parsed(self, records, Joining::REPEATED).await?;
+        Ok(())
+    }
+
+    /// Whether the token may search records. Asking first keeps a denial out of the access trail.
+    pub(crate) async fn may_search(&self) -> Result<bool, Error> {
+        let rights = ["read", "audit", "entries"];
+        let caller = self.caller().await?;
+        Ok(caller.is_none_or(|caller| rights.iter().any(|right| caller.may(right))))
+    }
+}
+
+fn log_warnings(warnings: &[String]) {
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
+}
+
+#[compiled_once]
+async fn join(
+    client: &Client,
+    mut records: Vec<&mut NewRecord>,
+    joining: Joining,
+) -> Result<Vec<String>, Error> {
+    let has_work = joining.may_repeat || client.privacy.joins_chats();
+    if !has_work || records.iter().all(|record| typed_id(record).is_none()) {
+        return Ok(Vec::new());
+    }
+
+    match try_to_join(client, &mut records, joining).await {
+        Err(error) if error.fault() == Fault::World && !error.is_unimplemented() => Err(error),
+        // Recording goes on for a writer that cannot search.
+        joined => Ok(joined.unwrap_or_default()),
+    }
+}
+
+async fn try_to_join(
+    client: &Client,
+    records: &mut [&mut NewRecord],
+    joining: Joining,
+) -> Result<Vec<String>, Error> {
+    if !client.may_search().await? {
+        return Ok(Vec::new());
+    }
+
+    if joining.may_repeat {
+        follow_earlier_copies(client, records).await?;
+    }
+    if !client.privacy.joins_chats() {
+        return Ok(Vec::new());
+    }
+
+    let mut ids: BTreeSet<_> = records
+        .iter()
+        .filter_map(|record| typed_id(record))
+        .collect();
+    for record in records.iter().filter(|record| makes_a_case(&record.kind)) {
+        if let Subject::Decision(id) = &record.subject {
+            ids.remove(&*names::display(&names::name(id)));
+        }
+    }
+    let chats = find_chats(
+        client,
+        without_entries(client, ids).await?,
+        records,
+        joining,
+    )
+    .await?;
+
+    let mut warnings = BTreeSet::new();
+    for record in records {
+        let Some((id, chats)) = typed_id(record).and_then(|id| chats.get_key_value(&id)) else {
+            continue;
+        };
+
+        match chats.iter().collect::<Vec<_>>().as_slice() {
+            [] => {}
+            [(case, persons)] if !is_about_another(client, record, persons) => {
+                let key = typed_id_key(client, id);
+                move_to(record, Subject::Decision((*case).clone()), &key);
+            }
+            _ => drop(warnings.insert(ambiguity_warning(id, chats.keys()))),
+        }
+    }
+    Ok(Vec::from_iter(warnings))
+}
+
+/// Returns the warning that a review or an outcome could not join its chat.
+pub(crate) fn ambiguity_warning<'c>(id: &str, chats: impl Iterator<Item = &'c String>) -> String {
+    format!(
+        "`{}` leads to several chats, or to another person's, so no verdict counts a review or an \
+         outcome under it: add that under the ID of its own chat, which may be {}",
+        escaped(id),
+        list_cases(&chats.cloned().collect::<Vec<_>>())
+    )
+}
+
+/// Returns the `candor_typed_id` of a record that was added under this ID.
+pub fn typed_id_key(client: &Client, id: &str) -> String {
+    client
+        .typed_id_keys(id)
+        .into_iter()
+        .next()
+        .unwrap_or_default()
+}
+
+/// Returns the ID of a review or an outcome that has not joined a chat yet.
+fn typed_id(record: &NewRecord) -> Option<String> {
+    let Subject::Decision(id) = &record.subject else {
+        return None;
+    };
+    if !is_remark(&record.kind) || field::CANDOR_TYPED_ID.raw().read(&record.record).is_some() {
+        return None;
+    }
+
+    let stored = names::name(id);
+    name_problem(&stored)
+        .is_none()
+        .then(|| names::display(&stored).into_owned())
+}
+
+/// Anyone can set a hold under the ID of a session. That makes no case.
+fn makes_a_case(kind: &str) -> bool {
+    !is_remark(kind) && kind != RecordKind::Hold
+}
+
+fn move_to(record: &mut NewRecord, case: Subject, key: &str) {
+    record.subject = case;
+    record
+        .record
+        .insert(field::CANDOR_TYPED_ID.name().to_owned(), key.into());
+}
+
+/// Leaves out most of the IDs that have records, with one short search for each.
+async fn without_entries(
+    client: &Client,
+    mut ids: BTreeSet<String>,
+) -> Result<BTreeSet<String>, Error> {
+    let searches = ids.iter().map(|id| by_decision(names::name(id))).collect();
+    let mut newest = client.find_newest(searches, 1).await?.into_iter();
+    ids.retain(|_| {
+        let found = newest.next().unwrap_or_default();
+        let mut records = found.iter().filter_map(|item| Record::of(&item.entry));
+        records.all(|record| record.is_a(RecordKind::Hold))
+    });
+    Ok(ids)
+}
+
+/// Returns the chats of each ID that has no records, in the ledger and among the `pending` records.
+async fn find_chats(
+    client: &Client,
+    ids: BTreeSet<String>,
+    pending: &[&mut NewRecord],
+    joining: Joining,
+) -> Result<BTreeMap<String, Chats>, Error> {
+    if ids.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+
+    // Searches see only sealed entries, and this writer may just have added the decision.
+    let last = client.inner.last_record.load(Ordering::Relaxed);
+    if last > 0 {
+        match client.receipt(Seq(last)).await {
+            Err(error) if error.fault() == Fault::World => return Err(error),
+            // A restore may have lost the entry.
+            Ok(_) | Err(_) => {}
+        }
+    }
+
+    // Even if the ID leads to a chat already, the one that is meant may still be in a journal.
+    if joining.may_wait {
+        client.flush_gateways_within(GATEWAY_TIMEOUT).await?;
+    }
+    let sets = CaseSet::resolve_all(client, ids).await?;
+
+    let mut pending_cases = BTreeMap::<_, BTreeSet<_>>::new();
+    for call in pending.iter().filter(|record| makes_a_case(&record.kind)) {
+        if let Subject::Decision(case) = &call.subject {
+            for name in names_of(&call.record) {
+                pending_cases
+                    .entry(name)
+                    .or_default()
+                    .insert(names::name(case));
+            }
+        }
+    }
+
+    let mut by_id = BTreeMap::new();
+    for (id, set) in sets {
+        if set.with_route(Link::Own).next().is_some() {
+            continue;
+        }
+
+        let recorded = set.chats(Verb::Record);
+        let mut chats: Chats = recorded
+            .map(|chat| (chat.id.clone(), chat.persons.clone()))
+            .collect();
+        for case in set
+            .session_names()
+            .filter_map(|name| pending_cases.get(name))
+            .flatten()
+        {
+            chats.entry(case.clone()).or_default();
+        }
+        by_id.insert(id, chats);
+    }
+    Ok(by_id)
+}
+
+/// An outcome about Bo does not belong in Ann's chat, whatever ID the two share.
+fn is_about_another(client: &Client, record: &NewRecord, persons: &BTreeSet<String>) -> bool {
+    let stated = stated_persons(&record.record);
+    let state = client.inner.register.known();
+    let mut pseudonyms = stated
+        .iter()
+        .flat_map(|person| client.pseudonyms_under(&state.register, person));
+    !stated.is_empty() && !persons.is_empty() && !pseudonyms.any(|name| persons.contains(&name))
+}
+
+/// Moves each record whose earlier copy has joined a chat there too, whatever its ID leads to by now.
+async fn follow_earlier_copies(
+    client: &Client,
+    records: &mut [&mut NewRecord],
+) -> Result<(), Error> {
+    let ids: BTreeSet<_> = records
+        .iter()
+        .filter_map(|record| typed_id(record))
+        .collect();
+    let first_page = |id: &String| {
+        let keys = client.typed_id_keys(id);
+        NextPage::new(
+            keys.iter()
+                .map(|key| by_trace(search_names::reference(key))),
+        )
+    };
+    let pages = client
+        .start_pages(ids.iter().map(first_page).collect(), JOINED_PAGE_SIZE)
+        .await?;
+
+    let mut joined = BTreeMap::<_, Vec<Entry>>::new();
+    for (id, page) in ids
+        .into_iter()
+        .zip(pages)
+        .filter(|(_, page)| page.has_more())
+    {
+        let found = client
+            .find_rest(page)
+            .await?
+            .into_iter()
+            .map(|item| item.entry);
+        joined.insert(id, found.collect());
+    }
+
+    for record in records {
+        let earlier = typed_id(record).and_then(|id| joined.get(&id));
+        for copy in earlier.into_iter().flatten().filter_map(Record::of) {
+            if !copy.is(&record.kind) {
+                continue;
+            }
+            let Some(key) = copy.get(field::CANDOR_TYPED_ID) else {
+                continue;
+            };
+
+            let mut moved = (**record).clone();
+            move_to(&mut moved, copy.entry.subject.clone(), key);
+            if client.is_duplicate_of(&moved, copy.entry) {
+                **record = moved;
+                break;
+            }
+        }
+    }
+    Ok(())
+}
