@@ -91,6 +91,10 @@ impl Judge {
         })
     }
 
+    pub(crate) fn verdict(&self, case: &Case<'_>) -> Judgement {
+        case.verdict(&self.models.approvals, &self.approvers, self.as_of)
+    }
+
     /// Returns whether the tenant's roles or the console's list name any approver.
     pub(crate) fn has_approvers(&self) -> bool {
         let roles = self.models.approvals.roles();

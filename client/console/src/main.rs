@@ -27,11 +27,13 @@ use serde_json::json;
 
 mod args;
 mod bucket;
+mod chat_strays;
 mod counts;
 mod findings;
 mod governance;
 #[cfg(test)]
 mod honest_year;
+mod internal_records;
 mod inventory;
 mod listener;
 mod log;
@@ -431,6 +433,11 @@ async fn run_cases(
     let backdated = args.filter.backdated(&tables, &judge).await?;
     if let Some(warning) = reports::backdated::warning(&backdated) {
         eprintln!("warning: {warning}");
+    }
+    match findings::stray_warning(&snapshot, &replica.client, &judge).await {
+        Ok(None) => {}
+        Ok(Some(warning)) => eprintln!("warning: {warning}"),
+        Err(error) => eprintln!("warning: cannot look for reviews outside their chats: {error:#}"),
     }
 
     let accept = |finding: &Finding| args.all || !finding.is_satisfied();

@@ -3,7 +3,7 @@
 //! Like verdicts, findings are derived from the replica, so the console needs no right to write.
 //! Their history is in the ledger, under the name of whoever acted: see [`candor_records::findings`].
 //!
-//! - [`cases`], [`causes`], [`measures`], [`strays`] and [`failures`] raise findings in the [`store`].
+//! - [`cases`], [`causes`], [`chat_strays`], [`measures`], [`strays`] and [`failures`] raise findings in the [`store`].
 //! - [`delivery`] sends each as a [`message`] to the webhooks of the [`settings`].
 //! - [`receipts`] tell other consoles what was sent.
 //! - [`steps`] records and reads owners, notes and resolutions.
@@ -27,6 +27,7 @@ use tokio::task::block_in_place;
 
 mod cases;
 mod causes;
+mod chat_strays;
 pub(crate) mod command;
 mod delivery;
 mod failed_tests;
@@ -42,6 +43,7 @@ pub(crate) mod strays;
 #[cfg(test)]
 mod tests;
 
+use crate::chat_strays::Strays;
 use crate::governance::{Judge, Summaries, approvers};
 use crate::monitoring::Selection;
 use crate::monitoring::saved::{AnalysisResult, SavedAnalysis};
@@ -49,6 +51,7 @@ use crate::replica::Replica;
 use crate::retention::early;
 use crate::retention::minimums::Minimums;
 use crate::sql::Engine;
+pub(crate) use chat_strays::{stray_findings, stray_warning};
 pub(crate) use delivery::DeliveryProgress;
 use failed_tests::FailedTests;
 pub(crate) use failures::record_failure;
@@ -105,6 +108,7 @@ pub(crate) struct Monitor {
 struct SearchState {
     next_step: u64,
     inputs: Option<SearchInputs>,
+    strays: Option<Strays>,
 }
 
 /// Everything that a search of cases depends on, except the checkpoint's time.
@@ -365,6 +369,10 @@ impl Monitor {
         changed.dedup();
 
         block_in_place(|| self.judge_changed_cases(&snapshot, &judge, &changed_cases, notice))?;
+        let judged = self
+            .judge_strays(&mut search.strays, &snapshot, &judge)
+            .await;
+        self.report("chats", judged);
 
         let mut store = self.store();
         store.scan_cursor = scan_cursor;

@@ -214,7 +214,12 @@ impl Facts {
 
     /// Returns whether it is on [strays](candor_report::strays). Missing records have no entry.
     pub(crate) fn is_on_strays(&self) -> bool {
-        self.kind == Kind::Gap && self.entry.is_some()
+        self.kind == Kind::Gap && self.entry.is_some() && self.case.is_none()
+    }
+
+    /// Whether it is about the reviews and outcomes that stayed outside one chat.
+    pub(crate) fn is_on_chat_strays(&self) -> bool {
+        self.kind == Kind::Gap && self.case.is_some()
     }
 
     /// Returns the ID of its case, or of the oldest if it has several.

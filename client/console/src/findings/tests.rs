@@ -92,7 +92,7 @@ fn violation(monitor: &Monitor, case: &str) -> Facts {
 
 fn close(ledger: &Ledger, facts: &Facts, step: &str, by: &str) {
     ledger.add(json!({
-        "id": facts.case, "kind": "finding_step", "by": by, "finding": facts.id,
+        "id": facts.case.as_deref().unwrap_or(DECISION), "kind": "finding_step", "by": by, "finding": facts.id,
         "finding_kind": facts.kind.name(), "step": step, "basis": facts.basis,
     }));
 }
@@ -574,11 +574,7 @@ fn a_field_that_a_program_omits_is_one_finding_and_a_missed_deadline_is_not() {
 async fn stray_causes(ledger: &Ledger) -> Vec<Facts> {
     let snapshot = ledger.replica().await.snapshot().unwrap();
     let causes = Strays::find(&snapshot).unwrap().causes.into_iter();
-    let with_subject = causes.map(|(facts, _)| Facts {
-        case: Some(DECISION.to_owned()),
-        ..facts
-    });
-    with_subject.collect()
+    causes.map(|(facts, _)| facts).collect()
 }
 
 fn gaps(monitor: &Monitor) -> Vec<String> {

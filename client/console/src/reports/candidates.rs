@@ -6,12 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use candor_client::{AuditTrail, Candidate, Client, Story};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
+use candor_records::names;
+use candor_records::schema::RecordKind;
 use candor_records::timeline::describe_content;
 use candor_records::transcript::{Speaker, SystemPrompts, Transcript, excerpt, is_step};
-use candor_records::view::Record;
+use candor_records::view::{Record, seconds, value_text};
 use candor_report::contents::FURTHER_CALLS;
 
 const EXCERPT_CHARS_MAX: usize = 240;
+
+/// The cells of a table's row, with its entry.
+type Row = (Seq, Vec<String>);
 
 /// Fetches each case once, however many candidates it has.
 pub(crate) struct CandidateReader<'c> {
@@ -32,7 +37,12 @@ impl<'c> CandidateReader<'c> {
         let (transcript, story) = self.read(&candidate.subject, &[candidate.entry]).await?;
         let mut blocks = transcript.turns.iter().flat_map(|turn| &turn.blocks);
         let last = blocks.rfind(|block| matches!(block.speaker, Speaker::User | Speaker::Request));
-        let note = || notes(&story).into_iter().next().map(|(_, _, text)| text);
+        let note = || {
+            notes(&story, &transcript)
+                .into_iter()
+                .next()
+                .map(|(_, _, text)| text)
+        };
         let text = last.map(|block| block.part.to_text()).or_else(note);
         Ok(excerpt(&text.unwrap_or_default(), EXCERPT_CHARS_MAX))
     }
@@ -43,27 +53,59 @@ impl<'c> CandidateReader<'c> {
         &mut self,
         candidate: &Candidate,
     ) -> anyhow::Result<candor_report::Table> {
-        let (transcript, story) = self.read(&candidate.subject, &candidate.entries).await?;
+        let rows = self.words(&candidate.subject, &candidate.entries).await?;
+        let remark = "They name nobody. The report's author has added them.";
+        Ok(table_of(&candidate.subject, remark, rows))
+    }
+
+    /// Returns the records of another case that an ID ties to the person, with or without their words.
+    pub(super) async fn linked_table(
+        &mut self,
+        case: &Subject,
+        entries: &[candor_ledger::entry::Entry],
+        reads_contents: bool,
+    ) -> anyhow::Result<candor_report::Table> {
+        let records = entries.iter().filter_map(Record::of);
+        let describe = |record: Record<'_>| {
+            let seq = record.entry.seq;
+            (
+                seq,
+                vec![
+                    seq.to_string(),
+                    "Record".to_owned(),
+                    describe_record(record),
+                ],
+            )
+        };
+        let mut rows: Vec<_> = records.map(describe).collect();
+        if reads_contents {
+            let seqs: Vec<_> = entries.iter().map(|entry| entry.seq).collect();
+            rows.extend(self.words(case, &seqs).await?);
+        }
+
+        rows.sort_by_key(|(seq, _)| *seq);
+        let remark = "They name nobody, but an ID ties them to the person's records.";
+        Ok(table_of(case, remark, rows))
+    }
+
+    /// Returns a row for each text of some records.
+    async fn words(&mut self, case: &Subject, seqs: &[Seq]) -> anyhow::Result<Vec<Row>> {
+        let (transcript, story) = self.read(case, seqs).await?;
         let mut rows = Vec::new();
         for turn in &transcript.turns {
             for block in &turn.blocks {
-                rows.push(vec![
+                let cells = vec![
                     turn.entry.to_string(),
                     block.heading(),
                     block.part.to_text(),
-                ]);
+                ];
+                rows.push((Seq(turn.entry), cells));
             }
         }
-        for (seq, label, text) in notes(&story) {
-            rows.push(vec![seq.to_string(), label, text]);
+        for (seq, label, text) in notes(&story, &transcript) {
+            rows.push((seq, vec![seq.to_string(), label, text]));
         }
-
-        let mut table = candor_report::Table::default();
-        table.title = format!("{FURTHER_CALLS}, in {}", candidate.subject);
-        "They name nobody. The report's author has added them.".clone_into(&mut table.remark);
-        table.columns = ["Entry", "From", "Text"].map(str::to_owned).into();
-        table.rows = rows;
-        Ok(table)
+        Ok(rows)
     }
 
     /// Returns the transcript of some records of a case, without its system prompts, and their story.
@@ -92,12 +134,34 @@ impl<'c> CandidateReader<'c> {
     }
 }
 
+fn table_of(case: &Subject, remark: &str, rows: Vec<Row>) -> candor_report::Table {
+    let mut table = candor_report::Table::default();
+    table.title = format!("{FURTHER_CALLS}, in {case}");
+    remark.clone_into(&mut table.remark);
+    table.columns = ["Entry", "From", "Text"].map(str::to_owned).into();
+    table.rows = rows.into_iter().map(|(_, cells)| cells).collect();
+    table
+}
+
+/// Says what kind of record it is, of which model or with which result, and when.
+fn describe_record(record: Record<'_>) -> String {
+    let fields = ["model", "tool", "action", "prediction"].into_iter();
+    let values = fields.filter_map(|name| record.field(name)).map(value_text);
+    let mut parts = vec![record.body.kind.replace('_', " ")];
+    parts.extend(values.map(|value| names::display(&value).into_owned()));
+    parts.push(seconds(record.occurred()));
+    parts.join(", ")
+}
+
 /// Returns the entry, label and text of each content that is no part of a call, such as a review's
-/// reason. What a call has beside its messages is not disclosed.
-fn notes(story: &Story) -> Vec<(Seq, String, String)> {
+/// reason or an uploaded file. What a call has beside its messages is not disclosed.
+fn notes(story: &Story, transcript: &Transcript) -> Vec<(Seq, String, String)> {
     let events = story.trail.entries.iter();
     let records = events.filter_map(|event| Record::of(&event.entry));
-    let others = records.filter(|record| !is_step(*record));
+    let is_upload = |record: &Record<'_>| {
+        record.is_a(RecordKind::ApiCall) && !transcript.sources.contains_key(&record.entry.seq.0)
+    };
+    let others = records.filter(|record| !is_step(*record) || is_upload(record));
     let seqs: BTreeSet<_> = others.map(|record| record.entry.seq).collect();
 
     let mut notes = Vec::new();

@@ -7,6 +7,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
+use candor_client::internal::{Verb, cases_to_export};
 use candor_client::{Client, Config, Error};
 use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::entry::{Entry, Subject};
@@ -120,6 +121,9 @@ pub(crate) struct CaseFilter {
     /// The other cases that the ID stands for, and the query that selects them too.
     #[arg(skip)]
     further: Option<(Vec<String>, String)>,
+    /// The related cases that the report only names.
+    #[arg(skip)]
+    left_out: Vec<candor_client::Gap>,
 }
 
 /// The scope and options of a report.
@@ -275,16 +279,16 @@ impl CaseFilter {
         let Some(id) = &mut self.case else {
             return Ok(());
         };
-        let trails = match client
-            .trails_to_export(&Subject::Decision(id.trim().to_owned()))
-            .await
-        {
-            Ok((first, further)) => std::iter::once(first).chain(further),
+        let typed = Subject::Decision(id.trim().to_owned());
+        let found = match cases_to_export(client, Verb::Report, &typed).await {
+            Ok(found) => found,
             Err(error @ Error::SeveralCases { .. }) => return Err(error.into()),
             // The search says what is wrong.
             Err(_) => return Ok(()),
         };
+        self.left_out = found.left_out;
 
+        let trails = std::iter::once(found.first).chain(found.further);
         let mut cases = trails.filter_map(|trail| match trail.subject {
             Subject::Decision(id) => Some(id),
             _ => None,
@@ -436,6 +440,7 @@ impl ReportArgs {
         warnings.extend(
             self.gaps
                 .iter()
+                .chain(&self.filter.left_out)
                 .map(|gap| format!("the report does not cover {gap}")),
         );
         let annexes = Annexes {
@@ -454,6 +459,8 @@ impl ReportArgs {
         let tests = remarks::tests(sources, &scope, &outline.models)?;
         stated.remarks.extend(tests);
         stated.remarks.extend(remarks::recoveries(sources, &scope));
+        let strays = Box::pin(remarks::strays(sources, &tables, &judge, &mut warnings));
+        stated.remarks.extend(strays.await?);
         stated.issuer = Some(issuer);
         if scope.person.is_none() {
             stated.tokens = Some(issuer::tokens(client, &outline.actors).await);

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use candor_client::internal::person_scope;
 use candor_client::{AuditTrail, CandidateReason, CandidateReview, Client};
 use candor_ledger::entry::{Body, Entry, tenant};
 use candor_ledger::evidence::{Claim, Evidence};
@@ -50,7 +51,7 @@ pub(super) struct Person {
 /// The result of a review of the candidates.
 #[derive(Default)]
 pub(super) struct Review {
-    /// The words of the included ones that are outside the person's cases.
+    /// The records outside the person's cases that an ID ties to them, or that are included.
     pub(super) tables: Vec<Table>,
     pub(super) warnings: Vec<String>,
 }
@@ -91,17 +92,19 @@ impl Person {
             "candidates can only be added to a report with contents"
         );
         let review = CandidateReview::parse(include, &[])?;
-        let (candidates, gaps) = client
-            .report_candidates(&self.typed, reads_contents)
-            .await?;
+        let scope = person_scope(client, &self.typed, reads_contents).await?;
 
-        let mut warnings: Vec<_> = gaps
+        let mut warnings: Vec<_> = scope
+            .gaps
             .iter()
             .map(|gap| format!("not searched: {gap}"))
             .collect();
         let mut reader = CandidateReader::new(client);
         let mut tables = Vec::new();
-        for candidate in candidates {
+        for (case, entries) in &scope.linked {
+            tables.push(reader.linked_table(case, entries, reads_contents).await?);
+        }
+        for candidate in scope.candidates {
             if review.includes(&candidate) != Some(true) {
                 let entry = candidate.entry;
                 warnings.push(format!(

@@ -7,10 +7,13 @@ use candor_records::findings::{Kind, Step};
 use candor_records::names;
 use candor_records::timeline::seconds;
 use candor_report::{ModelName, Remark, Scope, Topic};
+use tokio::task::block_in_place;
 
 use super::Sources;
+use crate::chat_strays::Strays;
 use crate::findings::{
-    Facts, collect_measurements, early_erasures, failed_gaps, failures_within, with_closing_steps,
+    Facts, collect_measurements, early_erasures, failed_gaps, failures_within, stray_findings,
+    with_closing_steps,
 };
 use crate::governance::Judge;
 use crate::monitoring::Selection;
@@ -106,6 +109,49 @@ pub(super) async fn findings(
         .iter()
         .map(|(facts, closing)| on_finding(facts, closing.as_ref()));
     Ok(remarks.collect())
+}
+
+/// Names the strays that would change the verdict of one of the report's cases, and warns of those
+/// that nobody has dismissed.
+pub(super) async fn strays(
+    sources: &Sources<'_>,
+    tables: &Tables,
+    judge: &Judge,
+    warnings: &mut Vec<String>,
+) -> anyhow::Result<Vec<Remark>> {
+    let snapshot = sources.snapshot;
+    let strays = Strays::load(snapshot, sources.client).await?;
+    let with_strays = strays.by_chat();
+    if with_strays.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let mut chats = BTreeSet::new();
+    let add = |[id]: [Option<&str>; 1]| {
+        chats.extend(
+            id.filter(|id| with_strays.contains_key(id))
+                .map(str::to_owned),
+        );
+        Ok(())
+    };
+    tables
+        .each_row("SELECT DISTINCT decision FROM entries", Vec::new(), add)
+        .await?;
+    let found = block_in_place(|| stray_findings(&strays, snapshot, judge, &chats))?;
+
+    let mut remarks = Vec::new();
+    for (mut facts, closing) in with_closing_steps(found, snapshot, &judge.models.approvals)? {
+        let case = names::display(facts.case.as_deref().unwrap_or_default()).into_owned();
+        facts.summary = format!("{} The chat is case {case}.", facts.summary);
+        if closing.is_none() {
+            warnings.push(format!(
+                "{} File or dismiss it on that case's page in the console",
+                facts.summary
+            ));
+        }
+        remarks.push(on_finding(&facts, closing.as_ref()));
+    }
+    Ok(remarks)
 }
 
 /// Returns the findings on missing records, of the sources that recorded a period's cases.

@@ -134,7 +134,13 @@ impl<'d> DueAnswers<'d> {
         let records = format!("{} AND seq IN (SELECT seq FROM {TABLE})", page.cases);
         let sql = format!(
             "SELECT seq, rule, CAST(date_part('epoch', until) * 1000000 AS BIGINT) AS micros FROM ({}) AS r",
-            periods::sql(&self.rules.rule, &self.rules.earlier, &records, &page.cases)?
+            periods::sql(
+                &self.rules.rule,
+                &self.rules.earlier,
+                &records,
+                &page.cases,
+                &self.rules.strays
+            )?
         );
         let add = |row: [Option<&str>; 3]| {
             if let [Some(seq), Some(rule), Some(until)] = row {

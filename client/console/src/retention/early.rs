@@ -140,6 +140,7 @@ fn sql(minimum: &Minimum, cases: &str, first: u64) -> anyhow::Result<String> {
         &[],
         &periods::with_contents(cases),
         cases,
+        &super::strays::StrayPairs::default(),
     )?;
     let time = |time: Micros| format!("CAST('{time}' AS TIMESTAMPTZ)");
     let since = time(minimum.since);

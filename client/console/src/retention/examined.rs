@@ -17,6 +17,9 @@ use crate::sql::seq_condition;
 
 const FILE: &str = "retention";
 
+/// Changes with the records that a rule matches.
+const VERSION: u32 = 2;
+
 /// The words with which a condition can depend on the time, or on another case's entries.
 const UNSTABLE_WORDS: [&str; 8] = [
     "current_", "from", "local", "now", "rand", "select", "today", "uuid",
@@ -52,7 +55,7 @@ impl ExaminedSegments {
     /// Returns what was stored, if it rests on this snapshot's entries. A restore can lose
     /// erasures, and bring their contents back.
     pub(super) fn load(snapshot: &Snapshot) -> anyhow::Result<Self> {
-        let mut examined: Self = snapshot.derived.read(FILE, &()).unwrap_or_default();
+        let mut examined: Self = snapshot.derived.read(FILE, &VERSION).unwrap_or_default();
         if examined.leaf.is_none() || examined.leaf != leaf_before(snapshot, examined.end)? {
             return Ok(Self::default());
         }
@@ -63,7 +66,7 @@ impl ExaminedSegments {
 
     /// Two runs may overwrite each other's file. Each is consistent in itself.
     pub(super) fn save(&self, snapshot: &Snapshot) {
-        snapshot.derived.write(FILE, &(), self);
+        snapshot.derived.write(FILE, &VERSION, self);
     }
 
     fn get(&self, part: &Segment) -> Option<Contents> {

@@ -20,12 +20,12 @@ pub(crate) mod early;
 mod examined;
 pub(crate) mod expiry;
 pub(crate) mod forecast;
-mod linked;
 pub(crate) mod minimums;
 mod periods;
 mod run;
 pub(crate) mod schedule;
 mod source;
+mod strays;
 #[cfg(test)]
 mod tests;
 
@@ -111,6 +111,8 @@ pub(crate) struct Rules {
     /// Whether one of them binds until a second administrator confirms the rules in the settings.
     #[serde(skip)]
     pub(crate) awaits_confirmation: bool,
+    #[serde(skip)]
+    pub(crate) strays: strays::StrayPairs,
 }
 
 #[derive(Clone, Deserialize, PartialEq, Serialize)]
@@ -222,6 +224,7 @@ impl Rules {
             &self.earlier,
             &periods::with_contents(records),
             cases,
+            &self.strays,
         )
     }
 

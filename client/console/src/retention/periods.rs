@@ -5,6 +5,7 @@
 
 use std::fmt::Write as _;
 
+use super::strays::StrayPairs;
 use super::{DAY_MICROS, Rule};
 use crate::replica::outline::Outline;
 
@@ -14,12 +15,13 @@ use crate::replica::outline::Outline;
 /// and for the records of a model, so does every minimum that is not meant for models.
 ///
 /// Both conditions are on `entries`: `records` selects the records, and `cases` must hold for all
-/// entries of their cases.
+/// entries of their cases. A stray matches the rules that its chat does.
 pub(super) fn sql(
     rules: &[Rule],
     earlier: &[Rule],
     records: &str,
     cases: &str,
+    strays: &StrayPairs,
 ) -> anyhow::Result<String> {
     let mut periods = Vec::new();
     for (position, rule) in rules.iter().chain(earlier).enumerate() {
@@ -36,13 +38,28 @@ pub(super) fn sql(
         if let Some(condition) = &rule.condition {
             let matching = format!("cases_{position}");
             matches = format!("{matching}.subject IS NOT NULL");
+            let followed = strays.followed_sql(condition);
+            let followed = followed
+                .map(|sql| format!("UNION {sql}"))
+                .unwrap_or_default();
             write!(
                 joins,
                 " LEFT JOIN (
                     SELECT DISTINCT subject FROM (SELECT * FROM entries WHERE {cases}) AS entries
-                    WHERE {condition}\n
+                    WHERE {condition}\n {followed}
                   ) AS {matching} ON {matching}.subject = r.subject"
             )?;
+
+            if !rule.at_most
+                && let Some(sql) = strays.listed_sql(condition)
+            {
+                let listed = format!("strays_{position}");
+                write!(
+                    joins,
+                    " LEFT JOIN ({sql}) AS {listed} ON {listed}.subject = r.subject"
+                )?;
+                dropped.insert(0, (format!("{listed}.subject IS NOT NULL"), name, days));
+            }
         }
 
         if !is_earlier && !rule.to_setting()?.reaches_models() {

@@ -17,7 +17,7 @@ use tokio::task::block_in_place;
 
 use super::answers::DueAnswers;
 use super::due::{DueCases, DuePages};
-use super::{Rules, linked, record_removal};
+use super::{Rules, record_removal};
 use crate::counts::pluralize;
 use crate::replica::snapshot::Selection;
 use crate::replica::{Replica, Snapshot};
@@ -41,7 +41,7 @@ pub(crate) struct EraseOutcome {
     pub(crate) records: usize,
     pub(crate) cached_answers: usize,
     pub(crate) held: usize,
-    /// The records that keep a content, because a later turn needs it or their chat is not yet due.
+    /// The records that keep a content, because a later turn needs it.
     pub(crate) needed: usize,
     pub(crate) failed: usize,
     /// The error of the first record that failed.
@@ -58,8 +58,6 @@ struct Plan {
     /// the next run finds a record of which anything is left.
     last: Option<[u8; 32]>,
     status: Status,
-    /// Whether its case has no use of a model, and so may belong to a chat.
-    is_attached: bool,
     /// Whether the run has erased any of the record's values.
     has_erased: bool,
 }
@@ -68,8 +66,6 @@ enum Status {
     Erase,
     /// The contents from which a kept turn is rebuilt are left to a later run.
     ErasePartly,
-    /// A minimum or a hold protects the chat that it belongs to.
-    Kept,
     Held,
     Failed(String),
 }
@@ -101,7 +97,7 @@ impl Rules {
             replica,
             client,
             approver,
-            last_entry: client.extend_holds().await?.unwrap_or_default(),
+            last_entry: self.strays.extend_holds(client).await?.unwrap_or_default(),
             outcome: EraseOutcome::default(),
         };
 
@@ -172,15 +168,6 @@ impl Run<'_> {
         // another run's erasures. The nodes check the holds again.
         let snapshot = self.catch_up().await?;
         let mut plans = block_in_place(|| plan_batch(&snapshot, batch))?;
-
-        let attached = plans.iter().filter(|plan| plan.is_attached);
-        let attached = attached.map(|plan| plan.subject.clone()).collect();
-        let kept = linked::protected(self.rules, self.tables, self.client, attached).await?;
-        for plan in &mut plans {
-            if plan.is_active() && kept.contains(&plan.subject) {
-                plan.status = Status::Kept;
-            }
-        }
 
         let previous = self.last_entry;
         for plans in plans.chunks_mut(BATCH_RECORDS) {
@@ -313,7 +300,6 @@ fn trail_of(subject: &str, entries: Vec<Entry>) -> anyhow::Result<AuditTrail> {
 fn plan_case(trail: &AuditTrail, due: &BTreeMap<u64, String>) -> Vec<Plan> {
     let entries = || trail.entries.iter().map(|event| &event.entry);
     let is_held = trail.hold().is_some();
-    let is_attached = !entries().filter_map(Record::of).any(Record::is_model_use);
     let inventory = Inventory::new(entries());
     let needed = inventory.pieces(|seq| !due.contains_key(&seq.0));
 
@@ -352,7 +338,6 @@ fn plan_case(trail: &AuditTrail, due: &BTreeMap<u64, String>) -> Vec<Plan> {
             contents,
             last,
             status,
-            is_attached,
             has_erased: false,
         });
     }
@@ -376,7 +361,7 @@ impl EraseOutcome {
     fn count(&mut self, plan: Plan) {
         match plan.status {
             Status::Erase => self.records += 1,
-            Status::ErasePartly | Status::Kept => self.needed += 1,
+            Status::ErasePartly => self.needed += 1,
             // "Skipped" would tell whoever set the hold that the record is intact.
             Status::Held if plan.has_erased => {
                 let problem = "a legal hold stopped the erasure after some were erased";
@@ -420,7 +405,6 @@ mod tests {
                 contents: Vec::new(),
                 last: None,
                 status: Status::Erase,
-                is_attached: false,
                 has_erased,
             };
             for status in refusals {

@@ -6,6 +6,7 @@ use candor_records::names;
 use candor_records::settings::{Retention, RetentionRule};
 
 use super::minimums::Minimums;
+use super::strays::StrayPairs;
 use super::{Rule, Rules};
 use crate::replica::Replica;
 
@@ -30,6 +31,9 @@ impl Rules {
             rules.earlier.push(minimum.rule.clone());
             rules.delays.push(minimum.describe(recorded.is_none())?);
             rules.awaits_confirmation |= recorded.is_some() && minimum.until.is_none();
+        }
+        if !rules.rule.is_empty() {
+            rules.strays = StrayPairs::load(&replica.snapshot()?, &replica.client).await?;
         }
         Ok(rules)
     }

@@ -29,6 +29,7 @@ mod audit_service;
 mod cache_service;
 mod convert;
 mod point_in_time;
+mod record_service;
 mod requests;
 mod service;
 

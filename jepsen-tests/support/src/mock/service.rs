@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicUsize;
 
 use candor_proto::audit_v1::audit_service_server::AuditServiceServer;
 use candor_proto::cache_v1::cache_service_server::CacheServiceServer;
+use candor_proto::record_v1::record_service_server::RecordServiceServer;
 use tokio_stream::wrappers::TcpListenerStream;
 
 use super::Shared;
@@ -41,9 +42,14 @@ async fn serve_node(cluster: &Shared, follower: Option<Follower>) -> String {
         cluster: cluster.clone(),
         follower: None,
     });
+    let records = RecordServiceServer::new(Node {
+        cluster: cluster.clone(),
+        follower: None,
+    });
     let server = tonic::transport::Server::builder()
         .add_service(cache)
-        .add_service(audit);
+        .add_service(audit)
+        .add_service(records);
 
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
     format!("http://{address}")

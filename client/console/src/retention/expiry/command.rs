@@ -13,6 +13,7 @@ use super::pending::{self, Pending};
 use super::preview::{Preview, describe_cause};
 use super::recorder::Cluster;
 use super::{result, run};
+use crate::chat_strays::Strays;
 use crate::replica::{Replica, Snapshot, format_time};
 use crate::sql::output::Format;
 
@@ -65,7 +66,8 @@ pub(crate) async fn run(replica: &Replica, args: ExpireArgs, format: Format) -> 
     let pending = block_in_place(|| pending::review(&snapshot))?;
     if args.dry_run {
         report.lines.extend(result::switch(&snapshot));
-        block_in_place(|| report.add_preview(replica, &snapshot, &pending))?;
+        let strays = Strays::load(&snapshot, &replica.client).await?;
+        block_in_place(|| report.add_preview(replica, &snapshot, &pending, &strays))?;
     }
     report.add_expiries(&snapshot, &pending);
 
@@ -96,14 +98,16 @@ impl Report {
         replica: &Replica,
         snapshot: &Snapshot,
         pending: &[Pending],
+        strays: &Strays,
     ) -> anyhow::Result<()> {
         let mut due = Vec::new();
         if !matches!(super::binding(snapshot), Err(Obstacle::Off)) {
-            let preview = Preview::compute(snapshot, &replica.client, pending, |id, rule| {
-                self.lines
-                    .push(format!("  {}  {}", escaped(id), describe_cause(rule)));
-                due.push(json!({"case": id, "rule": rule}));
-            })?;
+            let preview =
+                Preview::compute(snapshot, &replica.client, pending, strays, |id, rule| {
+                    self.lines
+                        .push(format!("  {}  {}", escaped(id), describe_cause(rule)));
+                    due.push(json!({"case": id, "rule": rule}));
+                })?;
             self.lines.extend(preview.lines());
         }
         self.set("due", due.into());

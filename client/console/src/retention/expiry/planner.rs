@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use candor_client::Client;
+use candor_client::internal::{Link, Rule, Verb};
 use candor_ledger::entry::Subject;
 use candor_ledger::expiry::{
     Binding, DELAY_DAYS, Facts, RetentionPolicy, SUBJECTS_MAX, is_permanent,
@@ -20,6 +21,7 @@ use candor_records::settings::Retention;
 use super::pending::is_declared;
 use super::requests::Requests;
 use super::subjects::{self, History, Names, Related, case_name};
+use crate::chat_strays::Strays;
 use crate::replica::Snapshot;
 use crate::replica::segment::Segment;
 use crate::retention::DAY_MICROS;
@@ -59,6 +61,7 @@ pub(super) struct Planner<'p> {
     time: Micros,
     /// The open declarations whose subjects must be declared again.
     void: &'p BTreeSet<Seq>,
+    strays: &'p Strays,
     requests: Requests<'p>,
     /// What is still to be examined.
     requested: Vec<String>,
@@ -87,6 +90,8 @@ struct DueTimes {
 struct Page {
     histories: BTreeMap<Subject, History>,
     related: Related,
+    /// By a chat's ID, the strays that share its period.
+    strays: HashMap<String, Vec<String>>,
     /// The cases that its cached results name, and that have entries.
     remaining_cases: HashMap<String, u64>,
 }
@@ -98,6 +103,7 @@ impl<'p> Planner<'p> {
         client: &'p Client,
         (policy, time): (&RetentionPolicy, Micros),
         void: &'p BTreeSet<Seq>,
+        strays: &'p Strays,
     ) -> anyhow::Result<Self> {
         let binding = policy.binding(time)?;
         super::require_support(snapshot)?;
@@ -110,6 +116,7 @@ impl<'p> Planner<'p> {
             binding,
             time,
             void,
+            strays,
             requested: Vec::from_iter(requests.subjects(snapshot)?),
             requests,
             segments,
@@ -159,7 +166,7 @@ impl<'p> Planner<'p> {
                 subjects.push(subject);
             }
         }
-        let page = Page::load(self.snapshot, &subjects)?;
+        let page = Page::load(self.snapshot, &subjects, self.strays)?;
 
         // Cases come first, and in the ledger's order, which keeps the lists and the counts short.
         let mut seeds: Vec<_> = subjects
@@ -226,6 +233,14 @@ impl<'p> Planner<'p> {
             return None;
         }
 
+        if let Some(end) = self.postponement(page, id, rule.is_some()) {
+            self.note_end(facts, Some(end));
+            if rule.is_none() {
+                self.waiting.insert(facts.first);
+            }
+            return None;
+        }
+
         let mut group = self.start_group(subject, facts)?;
         for result in page.related.results.get(id).into_iter().flatten() {
             let Some(history) = page.histories.get(result) else {
@@ -249,6 +264,25 @@ impl<'p> Planner<'p> {
             self.note_end(facts, Some(self.time));
         }
         Some((rule, group))
+    }
+
+    /// Returns when to look at a case again that must wait for its chat, or for its stray.
+    fn postponement(&self, page: &Page, id: &str, is_by_rule: bool) -> Option<Micros> {
+        let facts_of =
+            |id: &String| Some(&page.histories.get(&Subject::Decision(id.clone()))?.facts);
+        let chats = self.strays.chats_of(id).iter().filter_map(facts_of);
+        let minimums = chats.filter_map(|chat| self.binding.end(chat, None).ok());
+        let minimum = minimums.max().filter(|end| *end > self.time);
+
+        // Without the chat, no rule would match its stray, and no erasure would find it.
+        let mut strays = page
+            .strays
+            .get(id)
+            .into_iter()
+            .flatten()
+            .filter_map(facts_of);
+        let has_contents = strays.any(|stray| !stray.values_to_erase(self.time).is_empty());
+        minimum.or((is_by_rule && has_contents).then_some(self.time))
     }
 
     fn plan_result(
@@ -332,12 +366,38 @@ impl<'p> Planner<'p> {
 }
 
 impl Page {
-    fn load(snapshot: &Snapshot, subjects: &[Subject]) -> anyhow::Result<Self> {
+    fn load(
+        snapshot: &Snapshot,
+        subjects: &[Subject],
+        all_strays: &Strays,
+    ) -> anyhow::Result<Self> {
         let ids = subjects.iter().filter_map(|subject| match subject {
             Subject::Decision(id) => Some(id.clone()),
             _ => None,
         });
-        let related = subjects::related(snapshot, &ids.collect())?;
+        let ids = ids.collect();
+        let mut related = subjects::related(snapshot, &ids)?;
+        if !Verb::Expiry.follows(Link::Output) {
+            related.results.clear();
+        }
+
+        let mut strays = HashMap::<_, Vec<_>>::new();
+        for (id, stray) in all_strays.linked() {
+            let rule = Verb::Expiry.rule(stray.link());
+            if rule == Rule::Ignore {
+                continue;
+            }
+
+            for chat in &stray.chats {
+                if ids.contains(id) {
+                    related.link(id, chat);
+                }
+                if rule == Rule::Follow && ids.contains(chat) {
+                    related.link(chat, id);
+                    strays.entry(chat.clone()).or_default().push(id.clone());
+                }
+            }
+        }
 
         let others = related.results.values().chain(related.cases.values());
         let all = subjects.iter().chain(others.flatten());
@@ -349,6 +409,7 @@ impl Page {
             remaining_cases: subjects::last_entries(snapshot, &named)?,
             histories,
             related,
+            strays,
         })
     }
 

@@ -10,6 +10,7 @@ use candor_ledger::time::Micros;
 
 use super::pending::{self, Pending};
 use super::planner::Planner;
+use crate::chat_strays::Strays;
 use crate::counts::pluralize;
 use crate::replica::Snapshot;
 use crate::replica::snapshot::parse_entries;
@@ -30,6 +31,7 @@ impl Preview {
         snapshot: &Snapshot,
         client: &Client,
         pending: &[Pending],
+        strays: &Strays,
         mut visit: impl FnMut(&str, Option<&str>),
     ) -> anyhow::Result<Self> {
         let mut policy = super::policy(snapshot)?.clone();
@@ -41,7 +43,7 @@ impl Preview {
         }
 
         let void = pending::void(pending);
-        let mut planner = Planner::new(snapshot, client, (&policy, time), &void)?;
+        let mut planner = Planner::new(snapshot, client, (&policy, time), &void, strays)?;
         let mut due = BTreeMap::<_, Totals>::new();
         while let Some(batches) = planner.next_page()? {
             for batch in batches {

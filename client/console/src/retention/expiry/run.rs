@@ -21,6 +21,7 @@ use super::pending::{self, is_declared};
 use super::planner::{Batch, Group, Planner};
 use super::recorder::Recorder;
 use super::subjects::{self, History, Names};
+use crate::chat_strays::Strays;
 use crate::counts::pluralize;
 use crate::replica::{Replica, Snapshot};
 
@@ -337,7 +338,9 @@ impl Run<'_> {
         let client = &self.replica.client;
         let void = self.void.clone();
         let terms = (super::policy(&snapshot)?, snapshot.checkpoint.sealed());
-        let mut planner = block_in_place(|| Planner::new(&snapshot, client, terms, &void))?;
+        let strays = Strays::load(&snapshot, client).await?;
+        let mut planner =
+            block_in_place(|| Planner::new(&snapshot, client, terms, &void, &strays))?;
         while let Some(batches) = block_in_place(|| planner.next_page())? {
             self.outcome.held = planner.held.len();
             self.declare_all(batches).await?;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
+use candor_client::internal::{Link, Verb};
 use candor_ledger::entry::{Body, Entry, Subject, tenant};
 use candor_ledger::expiry::{Facts, Positions, RETENTION_REASON};
 use candor_ledger::owned::provisional_id;
@@ -33,8 +34,16 @@ pub(super) struct History {
 pub(super) struct Related {
     /// By a case's ID, the cached results that were written for it.
     pub(super) results: HashMap<String, BTreeSet<Subject>>,
-    /// By a case's ID, the conversation that it names a turn of, or the cases of its own turns.
+    /// By a case's ID, the cases whose hold keeps it too: its chat, its strays, and those under the
+    /// IDs of its turns.
     pub(super) cases: HashMap<String, BTreeSet<Subject>>,
+}
+
+impl Related {
+    pub(super) fn link(&mut self, case: &str, other: &str) {
+        let linked = self.cases.entry(case.to_owned()).or_default();
+        linked.insert(Subject::Decision(other.to_owned()));
+    }
 }
 
 impl History {
@@ -197,9 +206,8 @@ pub(super) fn related(snapshot: &Snapshot, ids: &HashSet<String>) -> anyhow::Res
                 continue;
             };
             for (case, other) in [(id, turn), (turn, id)] {
-                if ids.contains(case) {
-                    let linked = related.cases.entry(case.to_owned()).or_default();
-                    linked.insert(Subject::Decision(other.to_owned()));
+                if ids.contains(case) && Verb::Expiry.follows(Link::Trace) {
+                    related.link(case, other);
                 }
             }
         }

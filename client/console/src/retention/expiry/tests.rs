@@ -60,7 +60,13 @@ async fn cases(replica: &Replica) -> Vec<String> {
 async fn preview(ledger: &Ledger) -> String {
     let snapshot = ledger.replica().await.snapshot().unwrap();
     let pending = pending::review(&snapshot).unwrap();
-    let preview = Preview::compute(&snapshot, &ledger.client, &pending, |_, _| ());
+    let preview = Preview::compute(
+        &snapshot,
+        &ledger.client,
+        &pending,
+        &crate::chat_strays::Strays::default(),
+        |_, _| (),
+    );
     preview.unwrap().lines().join(" ")
 }
 

@@ -11,6 +11,7 @@ use serde::Deserialize;
 use tokio::task::block_in_place;
 
 use super::case::conversation::page_url;
+use crate::internal_records::{exclusion_sql, is_internal_kind};
 use crate::inventory::{Traits, locate_page};
 use crate::reports::table::Table;
 use crate::sql::seq_condition;
@@ -19,7 +20,6 @@ use crate::web::Shared;
 use crate::web::access::session::User;
 use crate::web::page::error::{PageResult, render};
 use crate::web::page::frame::{Frame, url};
-use crate::web::page::internal::{exclusion_sql, is_internal_kind};
 use crate::web::page::listing::{Listing, ROWS_FULL_PAGE, requested_rows};
 use crate::web::page::unit::format_time;
 

@@ -14,6 +14,7 @@ use tokio::task::block_in_place;
 use super::case_rows::{CaseRow, CaseRows};
 use super::case_usage::add_usage_columns;
 use crate::governance::{GOVERNED, Judge, Verdicts};
+use crate::internal_records::exclusion_sql;
 use crate::inventory::{Traits, locate_all, locate_newest};
 use crate::replica::filter::{Filter, KeyColumn};
 use crate::reports::table::{Cell, Table};
@@ -25,7 +26,6 @@ use crate::web::monitoring::queries::{run_saved, spreadsheet};
 use crate::web::page::error::{PageError, describe_error, render};
 use crate::web::page::filter::{CONDITION, Choices, PageFilter};
 use crate::web::page::frame::{Frame, url};
-use crate::web::page::internal;
 use crate::web::page::listing::{Listing, ROWS_FULL_PAGE};
 use crate::web::page::unit::format_thousands;
 use crate::web::page::view::View;
@@ -195,7 +195,7 @@ impl CaseSelection {
         let kinds = match subset(frame) {
             Some(subset) => format!("kind = '{}' AND {}", subset.kind, subset.condition),
             None if is_unnamed => format!("kind IN ('{}')", LEADING.join("', '")),
-            None => format!("kind IS NOT NULL AND {}", internal::exclusion_sql()),
+            None => format!("kind IS NOT NULL AND {}", exclusion_sql()),
         };
         selection.condition = format!(
             "{} AND {kinds} AND decision IS NOT NULL AND NOT retracted(seq) AND {CONDITION}

@@ -9,6 +9,8 @@ use candor_records::names;
 use crate::findings::{Disposition, Facts, FindingStatus, FindingStore};
 use crate::monitoring::saved::SavedAnalysis;
 use crate::web::Console;
+use crate::web::access::session::User;
+use crate::web::access::submission::HiddenFields;
 use crate::web::page::frame::url;
 use crate::web::page::unit::{format_thousands, format_time, with_plain_times};
 
@@ -33,6 +35,8 @@ pub(in crate::web) struct FindingItem {
     /// How it was closed.
     pub(in crate::web) closing: Option<String>,
     pub(in crate::web) basis: String,
+    /// The chat, while strays outside it wait to be filed or dismissed.
+    pub(in crate::web) stray_chat: Option<String>,
 }
 
 /// The findings on one case.
@@ -40,6 +44,8 @@ pub(in crate::web) struct FindingItem {
 #[template(path = "findings/case.html")]
 pub(in crate::web) struct CaseFindings {
     items: Vec<FindingItem>,
+    /// The hidden fields of a form, as HTML.
+    guard: String,
 }
 
 /// What keeps findings from being raised or delivered.
@@ -163,17 +169,23 @@ impl FindingItem {
             found: format_time(Micros(status.finding.found)),
             closing,
             basis: facts.basis.clone(),
+            stray_chat: if facts.is_on_chat_strays() && status.is_open() {
+                facts.case.clone()
+            } else {
+                None
+            },
         }
     }
 }
 
 impl Console {
-    pub(in crate::web) async fn case_findings(&self, case: &str) -> CaseFindings {
+    pub(in crate::web) async fn case_findings(&self, user: &User, case: &str) -> CaseFindings {
         self.update_findings_briefly().await;
         let store = self.monitor.store();
-        let findings =
-            [Kind::Violation, Kind::ReviewDue].map(|kind| store.find_by_case(kind, case));
+        let findings = [Kind::Violation, Kind::Gap, Kind::ReviewDue]
+            .map(|kind| store.find_by_case(kind, case));
         CaseFindings {
+            guard: HiddenFields::new(user).to_string(),
             items: [store.find_shared(case)]
                 .into_iter()
                 .chain(findings)

@@ -42,6 +42,7 @@ struct FindingPage {
     history: Vec<HistoryItem>,
     has_unread_notes: bool,
     form: StepForm,
+    guard: HiddenFields,
     outcome: Option<Outcome>,
     as_of: String,
 }
@@ -152,6 +153,7 @@ pub(in crate::web) async fn page(
 
     render(&FindingPage {
         form: StepForm::new(&console, &user, std::slice::from_ref(&item)),
+        guard: HiddenFields::new(&user),
         has_unread_notes: !shows_notes && history.iter().any(|event| event.step.has_note),
         outcome: done.outcome(&console, &user),
         as_of: console
@@ -362,7 +364,7 @@ fn parse_steps(form: &Fields) -> anyhow::Result<Vec<StepDraft>> {
 }
 
 /// Fails only if no step is known to be recorded, because the user would then submit everything again.
-fn summarize_results(
+pub(super) fn summarize_results(
     results: Vec<Result<candor_client::Recorded, candor_client::Error>>,
 ) -> anyhow::Result<Outcome> {
     let mut recorded = Vec::new();

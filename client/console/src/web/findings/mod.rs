@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::routing::get;
+use axum::routing::{get, post};
 
 use super::Console;
 
@@ -13,10 +13,12 @@ pub(super) mod finding;
 pub(super) mod governed;
 pub(super) mod list;
 pub(super) mod retracted;
+mod stray;
 pub(super) mod verdicts;
 
 pub(super) fn routes() -> Router<Arc<Console>> {
     Router::new()
         .route("/findings", get(list::page).post(finding::change))
         .route("/finding", get(finding::page))
+        .route("/case/stray", post(stray::change))
 }

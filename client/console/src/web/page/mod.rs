@@ -7,7 +7,6 @@ pub(super) mod error;
 pub(super) mod filter;
 pub(super) mod form;
 pub(crate) mod frame;
-pub(super) mod internal;
 pub(super) mod listing;
 pub(crate) mod navigation;
 pub(super) mod origin;

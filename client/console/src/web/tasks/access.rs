@@ -1,15 +1,15 @@
 //! Answers a person's request for access: what is held, the report, and the record of the answer.
 
-use std::collections::BTreeSet;
-
 use anyhow::ensure;
 use askama::Template;
 use axum::Form;
 use axum::extract::{Query, State};
 use axum::response::Redirect;
+use candor_client::internal::{PersonScope, person_scope};
 use candor_client::{ChangeOptions, Client, Gap, NewRecord, Search};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::time::Micros;
+use candor_records::inventory::Inventory;
 use candor_records::schema::{Field, RecordFields, RecordKind, Text, field};
 use candor_records::view::Record;
 use candor_runtime::now;
@@ -128,19 +128,22 @@ pub(super) async fn page(
     let person = form.or_refused("/access-request/answered");
     let person = Some(person.as_str()).filter(|person| !person.is_empty());
     let view = console.view().await?;
-    let held = match person {
-        Some(person) => Some(PersonData::load(&view.tables, &user.client, person).await?),
-        None => None,
-    };
 
+    let mut held = None;
     let mut unnamed = None;
-    let (candidates, gaps) = if let Some(person) = person {
-        let may_read = Frame::current().may_read_contents();
-        user.client.report_candidates(person, may_read).await?
+    let mut scope = PersonScope::default();
+    if let Some(person) = person {
+        scope = person_scope(&user.client, person, Frame::current().may_read_contents()).await?;
+        let mut data = PersonData::load(&view.tables, &user.client, person).await?;
+        data.add_linked(&scope, &user.client).await?;
+        block_in_place(|| data.add_results(&view.tables.snapshot))?;
+        held = Some(data);
     } else {
         unnamed = candidates::unnamed_share(&view.tables).await?;
-        Default::default()
-    };
+    }
+    let PersonScope {
+        candidates, gaps, ..
+    } = scope;
 
     render(&AccessPage {
         candidates: candidates::rows(&candidates, &user.client).await?,
@@ -260,23 +263,16 @@ impl PersonData {
             ("reason".to_owned(), REASON.to_owned()),
         ];
         tables
-            .each_row(CASES_SQL, params, |row| held.add_case(row))
+            .each_row(CASES_SQL, params, |row| held.add_row(row))
             .await?;
-        block_in_place(|| held.add_results(&tables.snapshot))?;
 
         let search = Search {
             person: Some(person.to_owned()),
             ..Search::default()
         };
         let results = client.find_in_case(&search).await?;
-        let entries = results.entries.iter().map(|item| &item.entry);
-        let writes = entries.filter(|entry| matches!(entry.body, Body::Write(_)));
-        let answers: BTreeSet<_> = writes.map(|entry| &entry.subject).collect();
-        let more = if results.next.is_some() {
-            " or more"
-        } else {
-            ""
-        };
+        let mut entries = results.entries.iter().map(|item| &item.entry);
+        let has_written = entries.any(|entry| matches!(entry.body, Body::Write(_)));
 
         // The replica can lag behind the ledger, or be pruned.
         let is_answer = |record: Record<'_>| {
@@ -288,19 +284,58 @@ impl PersonData {
             .filter_map(|item| Record::of(&item.entry));
         held.is_partial = tables.is_pruned();
         held.has_expired = ExpiredCases::of(&tables.snapshot).sums().cases > 0;
-        held.has_data |= !answers.is_empty() || results.next.is_some() || !records.all(is_answer);
-        held.cached_answers = format!("{}{more}", answers.len());
+        held.has_data |= has_written || results.next.is_some() || !records.all(is_answer);
         Ok(held)
     }
 
+    /// Adds the cached answers, and the cases that only an ID ties to the person.
+    async fn add_linked(&mut self, scope: &PersonScope, client: &Client) -> anyhow::Result<()> {
+        self.cached_answers = scope.count_outputs(client).await?.to_string();
+
+        for (case, entries) in &scope.linked {
+            let Subject::Decision(id) = case else {
+                continue;
+            };
+            let trail = client.auditlog(&case.to_string()).await?;
+            let inventory = Inventory::new(trail.entries.iter().map(|event| &event.entry));
+            let records: Vec<_> = entries.iter().filter_map(Record::of).collect();
+            let with_contents = records
+                .iter()
+                .filter(|record| !record.body.content.is_empty());
+            let (erased, stored): (Vec<&Record<'_>>, Vec<_>) =
+                with_contents.partition(|record| inventory.readable(**record).is_empty());
+
+            let occurred = records.iter().map(|record| record.occurred()).min();
+            let recorded = entries.iter().map(|entry| entry.time).min();
+            let times = [occurred, recorded].map(Option::unwrap_or_default);
+            let counts = [records.len(), stored.len(), erased.len()]
+                .map(|count| count.try_into().unwrap_or(u64::MAX));
+            self.add_case(id, times, counts);
+        }
+        Ok(())
+    }
+
     /// Adds a row of [`CASES_SQL`].
-    fn add_case(&mut self, row: [Option<&str>; 7]) -> anyhow::Result<()> {
+    fn add_row(&mut self, row: [Option<&str>; 7]) -> anyhow::Result<()> {
         let [id, occurred, records, stored, erased, answers, recorded] = row;
         let records = count(records)?;
-        let stored = count(stored)?;
-        let erased = count(erased)?;
-
         self.has_data |= count(answers)? < records;
+
+        let times = [time(occurred)?, time(recorded)?];
+        self.add_case(
+            id.unwrap_or_default(),
+            times,
+            [records, count(stored)?, count(erased)?],
+        );
+        Ok(())
+    }
+
+    fn add_case(
+        &mut self,
+        id: &str,
+        [occurred, recorded]: [Micros; 2],
+        [records, stored, erased]: [u64; 3],
+    ) {
         self.case_count += 1;
         self.records += records;
         self.stored += stored;
@@ -308,9 +343,9 @@ impl PersonData {
 
         if self.cases.len() < LISTED_MAX {
             self.cases.push(Case {
-                id: id.unwrap_or_default().to_owned(),
-                occurred: format_time(time(occurred)?),
-                recorded: format_time(time(recorded)?),
+                id: id.to_owned(),
+                occurred: format_time(occurred),
+                recorded: format_time(recorded),
                 model: String::new(),
                 prediction: String::new(),
                 records,
@@ -322,7 +357,6 @@ impl PersonData {
                 },
             });
         }
-        Ok(())
     }
 
     /// Fills in the models and the ending of each listed case. Its reviews need not name the person.

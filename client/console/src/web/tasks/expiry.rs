@@ -14,6 +14,7 @@ use tokio::task::block_in_place;
 
 use super::runs::let_schedule_expire;
 use super::{escape_text, format_thousands};
+use crate::chat_strays::Strays;
 use crate::replica::Snapshot;
 use crate::retention::expiry::pending::{self, Pending};
 use crate::retention::expiry::preview::{Preview, describe_cause};
@@ -147,19 +148,25 @@ impl Figures {
             unreached: unreached.map(|unreached| unreached.lines),
             ..Self::default()
         };
-        if let Err(error) = block_in_place(|| figures.add_plan(&snapshot, client)) {
+        let strays = Strays::load(&snapshot, client).await;
+        if let Err(error) = block_in_place(|| figures.add_plan(&snapshot, client, &strays?)) {
             figures.error = Some(format!("{error:#}"));
         }
         Ok(figures)
     }
 
-    fn add_plan(&mut self, snapshot: &Snapshot, client: &Client) -> anyhow::Result<()> {
+    fn add_plan(
+        &mut self,
+        snapshot: &Snapshot,
+        client: &Client,
+        strays: &Strays,
+    ) -> anyhow::Result<()> {
         self.pending = pending::review(snapshot)?;
         if matches!(expiry::binding(snapshot), Err(Obstacle::Off)) {
             return Ok(());
         }
 
-        let preview = Preview::compute(snapshot, client, &self.pending, |id, _| {
+        let preview = Preview::compute(snapshot, client, &self.pending, strays, |id, _| {
             if self.cases.len() < LISTED_MAX {
                 self.cases.push(id.to_owned());
             }

@@ -119,7 +119,7 @@ pub(super) async fn page(
             pluralize(preview.case_count(), "case")
         ),
         rows: listed.filter_map(Row::new).collect(),
-        repeated: preview.describe_repeated(),
+        repeated: preview.describe_remaining(),
         unlisted: entries.len().saturating_sub(LISTED_MAX),
         last: entries.last().map_or(0, |entry| entry.seq.0),
         guard: HiddenFields::new(&user),

@@ -7,7 +7,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use candor_client::find::Reader;
-use candor_client::{AnchorOptions, AuditTrail, Client, Error, ErrorCode, Story};
+use candor_client::{AnchorOptions, AuditTrail, Client, Error, ErrorCode, Story, internal};
 use candor_ledger::entry::{Body, Subject, tenant};
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::EvidenceFile;
@@ -27,6 +27,7 @@ mod timeline;
 mod trails;
 
 use super::trace::Tree;
+use crate::internal_records::is_internal;
 use crate::replica::as_of;
 use crate::web::Shared;
 use crate::web::access::session::User;
@@ -35,7 +36,6 @@ use crate::web::findings::attention::CaseFindings;
 use crate::web::monitoring::queries::file;
 use crate::web::page::error::{PageError, render};
 use crate::web::page::frame::url;
-use crate::web::page::internal::is_internal;
 use consequence::CaseJudge;
 use conversation::Conversation;
 use review::ReviewForm;
@@ -138,7 +138,7 @@ pub(in crate::web) async fn timeline(
     let checkpoint = trail.checkpoint.as_ref();
     let as_of = checkpoint.map(|checkpoint| as_of(checkpoint, Seq(0)));
     let findings = match &trail.subject {
-        Subject::Decision(id) => console.case_findings(id).await,
+        Subject::Decision(id) => console.case_findings(&user, id).await,
         _ => CaseFindings::default(),
     };
 
@@ -166,7 +166,7 @@ pub(in crate::web) async fn timeline(
 async fn other_cases(client: &Client, id: &str, shown: &AuditTrail) -> anyhow::Result<Vec<String>> {
     let subject = candor_records::parse_subject(id).map_err(anyhow::Error::msg)?;
     let set = client.cases_of(&subject).await?;
-    Ok(client.other_cases(&set, shown).await?)
+    Ok(internal::other_cases(client, &set, shown).await?)
 }
 
 /// Returns whether any content is not erased.

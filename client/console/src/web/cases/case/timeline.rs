@@ -7,7 +7,7 @@ use candor_ledger::ids::Seq;
 use candor_records::timeline;
 
 use super::trails::omitted_reads;
-use crate::web::page::internal::is_internal;
+use crate::internal_records::is_internal;
 use crate::web::page::unit::with_plain_times;
 
 /// The chapters that are about something else than the case.

@@ -190,7 +190,7 @@ async fn add_matches(
     let condition = format!(
         "{} AND {}",
         extent.condition,
-        crate::web::page::internal::exclusion_sql()
+        crate::internal_records::exclusion_sql()
     );
     let params = [
         ("text", text.to_owned()),

@@ -27,15 +27,15 @@ const KINDS: [&str; 18] = [
     "semantic_prompt",
 ];
 
-pub(in crate::web) fn is_internal(entry: &Entry) -> bool {
+pub(crate) fn is_internal(entry: &Entry) -> bool {
     Record::of(entry).is_some_and(|record| KINDS.iter().any(|kind| record.is(kind)))
 }
 
-pub(in crate::web) fn is_internal_kind(kind: &str) -> bool {
+pub(crate) fn is_internal_kind(kind: &str) -> bool {
     KINDS.contains(&kind)
 }
 
 /// Returns an SQL condition that holds for all other entries.
-pub(in crate::web) fn exclusion_sql() -> String {
+pub(crate) fn exclusion_sql() -> String {
     format!("(kind IS NULL OR kind NOT IN ('{}'))", KINDS.join("', '"))
 }

@@ -1,0 +1,186 @@
+//! Raises a finding on each chat whose verdict a stray would change.
+
+use std::collections::BTreeSet;
+
+use candor_client::Client;
+use candor_ledger::entry::Entry;
+use candor_records::case::Case;
+use candor_records::findings::{Cause, Kind};
+use candor_records::mandate::Rating;
+use candor_records::review::ReviewAction;
+use candor_records::schema::{RecordKind, field};
+use candor_records::view::{Record, seconds};
+use tokio::task::block_in_place;
+
+use super::cases::OPEN_MAX;
+use super::store::{DETAILS_MAX, Facts};
+use super::{Monitor, with_closing_steps};
+use crate::chat_strays::Strays;
+use crate::chat_strays::effect::Effect;
+use crate::governance::Judge;
+use crate::replica::Snapshot;
+
+impl Monitor {
+    /// Raises or clears the findings that new entries may have changed. `known` is the list as of
+    /// the last call; without it, all strays are judged.
+    pub(super) async fn judge_strays(
+        &self,
+        known: &mut Option<Strays>,
+        snapshot: &Snapshot,
+        judge: &Judge,
+    ) -> anyhow::Result<()> {
+        // After a failure, the list is gone, and the next call starts over.
+        let (strays, mut chats) = if let Some(mut strays) = known.take() {
+            let changed = strays.update(snapshot, &self.client).await?;
+            (strays, changed)
+        } else {
+            let strays = Strays::load(snapshot, &self.client).await?;
+            let mut all: BTreeSet<_> = strays.by_chat().into_keys().map(str::to_owned).collect();
+            let store = self.store();
+            let raised = store.all().map(|status| &status.finding.facts);
+            all.extend(
+                raised
+                    .filter(|facts| facts.is_on_chat_strays())
+                    .filter_map(|facts| facts.case.clone()),
+            );
+            (strays, all)
+        };
+
+        let mut found = Vec::new();
+        let add = |effect: Effect| found.extend(facts(&effect).map(|facts| (facts, effect.after)));
+        block_in_place(|| strays.judge(snapshot, judge, &chats, add))?;
+
+        let mut store = self.store();
+        let mut open = store
+            .all()
+            .filter(|status| status.is_open() && status.finding.facts.is_on_chat_strays())
+            .count();
+        for (facts, verdict) in found {
+            chats.remove(facts.case.as_deref().unwrap_or_default());
+            let is_new = !store.is_raised(&facts);
+            // Timely reviews can be many, and must not crowd out an ignored stop.
+            if !is_new || open < OPEN_MAX || (verdict == Rating::No && open < 2 * OPEN_MAX) {
+                open += usize::from(is_new);
+                let position = facts.entry.as_ref().map(|(seq, _)| *seq);
+                store.raise(facts, position);
+            }
+        }
+        for chat in chats {
+            store.clear(Kind::Gap, &chat, None);
+        }
+
+        *known = Some(strays);
+        Ok(())
+    }
+}
+
+/// Returns the findings on these chats.
+pub(crate) fn stray_findings(
+    strays: &Strays,
+    snapshot: &Snapshot,
+    judge: &Judge,
+    chats: &BTreeSet<String>,
+) -> anyhow::Result<Vec<Facts>> {
+    let mut found = Vec::new();
+    strays.judge(snapshot, judge, chats, |effect| {
+        found.extend(facts(&effect));
+    })?;
+    Ok(found)
+}
+
+/// Returns a warning for whoever lists verdicts, if a stray would change any.
+pub(crate) async fn stray_warning(
+    snapshot: &Snapshot,
+    client: &Client,
+    judge: &Judge,
+) -> anyhow::Result<Option<String>> {
+    let strays = Strays::load(snapshot, client).await?;
+    let chats = strays.by_chat().into_keys().map(str::to_owned).collect();
+    let found = block_in_place(|| stray_findings(&strays, snapshot, judge, &chats))?;
+    if found.is_empty() {
+        return Ok(None);
+    }
+
+    let found = with_closing_steps(found, snapshot, &judge.models.approvals)?;
+    let open = found
+        .iter()
+        .filter(|(_, closing)| closing.is_none())
+        .count();
+    Ok((open > 0).then(|| {
+        format!(
+            "these answers do not count the reviews and outcomes that are outside their chats, \
+             which matters for {open}; `candor findings list` names the chats"
+        )
+    }))
+}
+
+fn facts(effect: &Effect) -> Option<Facts> {
+    if !effect.matters() {
+        return None;
+    }
+
+    let strays = if effect.unfiled.is_empty() {
+        &effect.filed
+    } else {
+        &effect.unfiled
+    };
+    let records: Vec<_> = strays.iter().filter_map(Record::of).collect();
+    let what = if records
+        .iter()
+        .any(|record| ReviewAction::from_record(*record) == Some(ReviewAction::Stop))
+    {
+        "A reviewer's stop"
+    } else if records.iter().any(|record| record.is_a(RecordKind::Review)) {
+        "A review"
+    } else {
+        "An outcome"
+    };
+    let Effect { before, after, .. } = effect;
+    let summary = if effect.unfiled.is_empty() {
+        format!(
+            "{what} was filed in a chat too late to count. In its place, it would make the verdict “{after}”."
+        )
+    } else if before == after {
+        format!(
+            "{what} is recorded outside its chat, and shows a violation that the verdict lacks."
+        )
+    } else {
+        format!(
+            "{what} is recorded outside its chat, and would change the verdict from “{before}” to “{after}”."
+        )
+    };
+
+    // The finding may outlast the stray, so it does not quote that ID.
+    let mut details = effect.violations.clone();
+    details.extend(strays.iter().map(describe));
+    details.truncate(DETAILS_MAX);
+
+    let case = Case::new(&effect.entries);
+    let first = effect.entries.first()?;
+    let model = case.records().find_map(Record::model);
+    let newest = strays.iter().map(|entry| entry.seq).max()?;
+    Some(Facts {
+        details,
+        case: Some(effect.chat.clone()),
+        model: model.map(|model| model.name.to_owned()),
+        version: model.and_then(|model| model.version).map(str::to_owned),
+        deciders: case.deciders().into_iter().map(str::to_owned).collect(),
+        entry: Some((first.seq.0, first.actor.clone())),
+        basis: Cause::basis(newest),
+        ..Facts::new(Kind::Gap, &["stray", &first.seq.to_string()], summary)
+    })
+}
+
+fn describe(stray: &Entry) -> String {
+    let record = Record::of(stray);
+    let kind = record.map_or("record", |record| &record.body.kind);
+    let action = record
+        .and_then(|record| record.text(field::REVIEW_ACTION.name()))
+        .unwrap_or_default();
+    format!(
+        "`{}` recorded the {kind} `{action}` in entry {}, at {}",
+        stray.actor,
+        stray.seq,
+        seconds(stray.time)
+    )
+}
