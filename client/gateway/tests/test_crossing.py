@@ -1,10 +1,12 @@
 """Crosses the ways in with later events, and asks every verb for the result by every name.
 
 Each seed is one customer, of whom the test knows every word. A new way in, event or verb is one
-more method with the prefix `way_`, `event_` (or `ledger_`, if it concerns all) or `verb_`.
+more method with the prefix `way_`, `event_` (or `ledger_`, if it concerns all) or `verb_`. A verb
+returns words, and a method with the prefix `ask_` checks another kind of answer.
 `SEEDS=1-200` runs more of them.
 """
 
+import csv
 import json
 import os
 import random
@@ -18,6 +20,7 @@ import unittest
 import uuid
 import warnings
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from pathlib import Path
 from unittest import mock
 
@@ -30,6 +33,19 @@ FIRST, LAST = map(int, os.environ.get("SEEDS", "1-8").split("-"))
 CUSTOMERS_PER_LEDGER = 20
 ORDER = {"reason": "request", "approver": "dpo"}
 WORD = re.compile(r"w0rd[0-9a-f]{32}")
+IGNORED_STOP = "a reviewer stopped the process, and then"
+
+RETENTION = """
+[retention]
+expire = true
+grace_days = 0
+
+[[retention.rule]]
+name = "uses"
+model = "m"
+days = 0
+at_most = true
+"""
 
 
 def new_id():
@@ -65,6 +81,11 @@ class Ledger:
         self.client = candor.open(self.folder / "ledger")
         self.token = (self.folder / "ledger/token").read_text().strip()
 
+        # A writer that was configured before reviews joined their chats.
+        settings = (self.folder / "ledger/client.toml").read_text()
+        self.earlier_config = self.folder / "ledger/earlier.toml"
+        self.earlier_config.write_text(settings.replace("join_chats = true", ""))
+
     def stop(self):
         self.http.close()
         self.client.close()
@@ -82,6 +103,9 @@ class Ledger:
         assert done.returncode == 0, f"{arguments}: {done.stderr}"
         return done.stdout
 
+    def sql(self, query):
+        return list(csv.DictReader(self.run("sql", query, "--output", "csv").splitlines()))
+
     def api(self, path, body=None):
         headers = {"authorization": f"Bearer {self.token}"}
         method = "GET" if body is None else "POST"
@@ -97,6 +121,12 @@ class Ledger:
             return json.loads(status)["waiting_for_the_ledger"]
 
         wait_for(lambda: waiting() == 0, waiting)
+
+    def turn_retention_on(self):
+        (self.folder / "settings.toml").write_text(RETENTION)
+        self.run("settings", "set", "settings.toml", "--config", "ledger/administrator.toml")
+        self.run("role", "grant", "administer", "owner")
+        self.run("settings", "confirm", "--revision=1", "--config", "ledger/client.toml")
 
     def ledger_rotate_log_keys(self):
         keys = ["--current", "ledger/log.key", "--next", "next.key"]
@@ -129,6 +159,15 @@ class Customer:
     """Those in the records of that ID."""
     attached: set = field(default_factory=set)
     """Those in an upload or a cached output, which only a hold and an erasure reach."""
+    stray_words: set = field(default_factory=set)
+    """Those in reviews that stayed outside the chat, which not every verb reaches."""
+    other_ids: list = field(default_factory=list)
+    """The IDs of single calls and turns, as a program sees them."""
+    stray_ids: set = field(default_factory=set)
+    notes: list = field(default_factory=list)
+    """The words of the reviews and outcomes that must be in the case of the model's use, once."""
+    is_stopped: bool = False
+    is_held_as_person: bool | None = None
     history: list = field(default_factory=list)
     headers: dict = field(default_factory=dict)
     outputs: list = field(default_factory=list)
@@ -157,11 +196,66 @@ class Customer:
         answer = self.say()
         self.history.append({"role": "user", "content": content})
         headers = {**self.headers, **({"x-candor-person": self.person} if self.is_named else {})}
+        headers["x-request-id"] = headers.get("x-request-id") or str(uuid.uuid4())
         request = {"model": "m", "messages": self.history}
         reply = completion(answer, id=new_id())
         response = self.ledger.call("chat/completions", reply, json=request, headers=headers)
         self.history.append({"role": "assistant", "content": answer})
-        return response.headers["x-candor-decision"]
+        decision = response.headers["x-candor-decision"]
+        self.other_ids += [reply["id"], headers["x-request-id"], decision]
+        return decision
+
+    def any_id(self):
+        """Returns an ID under which a record must join the case."""
+        ids = [each for each in [self.id, *self.other_ids] if each not in self.stray_ids]
+        chosen = self.chance.choice(ids)
+        self.story.append(f"under ID {[self.id, *self.other_ids].index(chosen)}")
+        return chosen
+
+    def add(self, kind, fields):
+        """Adds a record with a note by any way in, and then repeats that, as a retry would."""
+        subject, note = self.any_id(), self.say()
+        folder = self.ledger.folder
+
+        def by_sdk():
+            record = candor.Record(
+                subject, fields | {"source_id": digest}, kind=kind, contents={"note": note}
+            )
+            self.ledger.client.add_all([record], deduplicate=True)
+
+        def by_json_api():
+            record = {"subject": subject, "kind": kind, "fields": fields}
+            record["contents"] = {"note": {"text": note}}
+            headers = {"authorization": f"Bearer {self.ledger.token}", "idempotency-key": note}
+            url = f"{self.ledger.url}/candor/v1/records"
+            self.ledger.http.post(
+                url, json={"records": [record]}, headers=headers
+            ).raise_for_status()
+
+        def by_ingestion():
+            line = {"decision_id": subject, "kind": kind, **fields, "note": note + " !"}
+            self.ledger.http.post(
+                f"{self.ledger.url}/v1/ingest/records", json=line
+            ).raise_for_status()
+
+        def by_import():
+            row = {
+                "decision_id": subject,
+                "kind": kind,
+                **fields,
+                "occurred": now,
+                "note": note + " !",
+            }
+            (folder / "row.jsonl").write_text(json.dumps(row))
+            self.ledger.run("record", "import", "row.jsonl")
+
+        digest = "sha3-256:" + new_id() + new_id()
+        now = datetime.now(UTC).isoformat()
+        way = self.chance.choice([by_sdk, by_json_api, by_ingestion, by_import])
+        self.do(way)
+        way()
+        self.ledger.wait_until_recorded()
+        self.notes.append(note)
 
     def way_sdk(self):
         self.ledger.client.add(self.id, self.decision(), contents={"prompt": self.say()})
@@ -234,13 +328,28 @@ class Customer:
             self.ledger.http.post(f"{self.ledger.url}/v1/traces", json=body).raise_for_status()
 
     def event_review(self):
-        fields = {"reviewer": "u-4", "action": "confirm"}
-        self.ledger.client.add(self.id, fields, kind="review", contents={"reason": self.say()})
+        self.add("review", {"reviewer": "u-4", "action": "confirm"})
 
     def event_outcome(self):
-        record = {"subject": self.id, "kind": "outcome", "fields": {"action": "notified"}}
-        record["contents"] = {"note": {"text": self.say()}}
-        self.ledger.api("records", {"records": [record]}).raise_for_status()
+        self.add("outcome", {"action": "notified"})
+
+    def event_stop_that_is_ignored(self):
+        self.add("review", {"reviewer": "u-4", "action": "stop"})
+        self.add("outcome", {"action": "sent"})
+        self.is_stopped = True
+
+    def event_stray_review(self):
+        ids = [self.id] if self.headers else []
+        ids += self.other_ids[0::3] + self.other_ids[1::3]
+        if ids:
+            self.stray_review(self.chance.choice(ids))
+
+    def stray_review(self, subject):
+        (self.ledger.folder / "note.txt").write_text(self.say(self.stray_words))
+        fields = ["--field=reviewer=u-6", "--field=action=confirm", "--content=note=note.txt"]
+        config = ["--config", str(self.ledger.earlier_config)]
+        self.ledger.run("record", "add", subject, "--kind=review", *fields, *config)
+        self.stray_ids.add(subject)
 
     def event_sign_in(self):
         self.is_named = True
@@ -300,6 +409,36 @@ class Customer:
         self.ledger.run("report", "--case", self.id, "--contents", "--wait=0", "--out", str(out))
         return out.read_text()
 
+    def is_judged_with_its_reviews(self):
+        """An agent's model call stays in the case of its trace if its span comes first."""
+        return "way_spans" not in self.story
+
+    def ask_the_verdict(self, _):
+        case = self.ledger.api(f"cases/{self.id}").raise_for_status().json()
+        others = [self.ledger.api(f"cases/{id}").json() for id in case.get("other_cases", [])]
+        verdicts = json.dumps([each["judgement"] for each in [case, *others]])
+        if self.is_judged_with_its_reviews():
+            assert (IGNORED_STOP in verdicts) == self.is_stopped, verdicts
+
+    def ask_sql(self, survey):
+        for note in self.notes:
+            (seq,) = [seq for seq, words in survey.places.items() if note in words]
+            assert survey.cases[seq] in survey.used or not self.is_judged_with_its_reviews()
+
+    def ask_the_periods_report(self, survey):
+        if self.is_judged_with_its_reviews():
+            assert self.words <= survey.reported, "the report lacks records of its case"
+
+    def ask_for_access(self, _):
+        if self.is_named:
+            self.ledger.run("report", "--person", self.person, "--contents", "--out", "person.html")
+            found = set(WORD.findall((self.ledger.folder / "person.html").read_text()))
+            expected = self.words | self.stray_words
+            assert expected <= found <= expected | self.attached, (
+                expected - found,
+                found - expected,
+            )
+
     def entries(self, records):
         return [record["entry"] for record in records]
 
@@ -316,6 +455,13 @@ class Customer:
         return "".join(texts)
 
     def change_hold(self, action):
+        if self.is_held_as_person is None:
+            self.is_held_as_person = self.is_named and self.chance.random() < 0.3
+        if self.is_held_as_person:
+            self.story.append(f"{action} the person's hold")
+            self.ledger.run("hold", action, "--person", self.person, "--approver", "legal")
+            return
+
         ways = [
             lambda: self.ledger.run("hold", action, self.id, "--approver", "legal"),
             lambda: getattr(self.ledger.client, f"{action}_hold")(self.id, approver="legal"),
@@ -336,6 +482,21 @@ class Customer:
             self.story.append(f"candidates {[item['reason'] for item in result['candidates']]}")
             result = self.listed(*command, "--include", "all")
         return result.get("status", result)
+
+
+class Survey:
+    """What a scan of all records, SQL and a report on the period say, each asked once."""
+
+    def __init__(self, ledger, read):
+        seqs = [record.seq for record in ledger.client.find()]
+        self.places = {seq: set(WORD.findall(read(seq))) for seq in seqs}
+
+        rows = ledger.sql("SELECT seq, decision, kind FROM entries WHERE kind IS NOT NULL")
+        self.cases = {int(row["seq"]): row["decision"] for row in rows}
+        self.used = {row["decision"] for row in rows if row["kind"] in ("decision", "inference")}
+
+        ledger.run("report", "--model", "m", "--contents", "--wait=0", "--out", "period.html")
+        self.reported = set(WORD.findall((ledger.folder / "period.html").read_text()))
 
 
 class WithModel(unittest.TestCase):
@@ -382,32 +543,62 @@ class Crossing(WithModel):
         for customer in customers:
             for verb in methods(customer, "verb_"):
                 with self.subTest(seed=customer.seed, verb=verb.__name__, story=customer.story):
-                    self.assertEqual(set(WORD.findall(verb())), customer.words)
+                    found = set(WORD.findall(verb()))
+                    self.assertEqual(found - customer.stray_words, customer.words)
+                    if verb.__name__ in ("verb_show", "verb_transcript", "verb_report"):
+                        self.assertLessEqual(customer.stray_words, found)
 
-        # From here on, only a scan of all records says what can still be read.
-        seqs = [record.seq for record in ledger.client.find()]
-        places = {seq: set(WORD.findall(customers[0].read(seq))) for seq in seqs}
+        survey = Survey(ledger, customers[0].read)
         for customer in customers:
+            for ask in methods(customer, "ask_"):
+                with self.subTest(seed=customer.seed, verb=ask.__name__, story=customer.story):
+                    ask(survey)
+
+        ledger.turn_retention_on()
+        erased = [customer for customer in customers if customer.chance.random() < 0.6]
+        for customer in erased:
             with self.subTest(seed=customer.seed, verb="hold, erase", story=customer.story):
-                self.hold_and_erase(customer, customer in early, places)
+                self.hold_and_erase(customer, customer in early, survey)
 
-    def hold_and_erase(self, customer, is_held, places):
-        words = customer.words | customer.attached
+        ledger.run("retention", "run", "--approver", "dpo")
+        ledger.run("retention", "expire", "--approver", "dpo")
+        survey.remaining = {int(row["seq"]) for row in ledger.sql("SELECT seq FROM entries")}
+        for customer in customers:
+            with self.subTest(seed=customer.seed, verb="retention, expiry", story=customer.story):
+                self.check_retention(customer, customer in early, customer in erased, survey)
 
-        def readable():
-            texts = [customer.read(seq) for seq, found in places.items() if found & words]
-            texts += map(customer.read_output, customer.outputs)
-            return set(WORD.findall("".join(texts)))
+    def check_retention(self, customer, is_held, is_erased, survey):
+        words = customer.words | customer.stray_words
+        left = {
+            seq: found & words for seq, found in survey.places.items() if seq in survey.remaining
+        }
+        readable = set(WORD.findall("".join(customer.read(seq) for seq in left if left[seq])))
+        self.assertEqual(readable, words if is_held and not is_erased else set())
 
+        # No rule matches a stray, or a case with only an agent's span. Only a request ends those.
+        unexpired = set().union(*left.values())
+        if is_erased:
+            self.assertEqual(unexpired, set())
+        elif not is_held and customer.is_judged_with_its_reviews():
+            self.assertEqual(unexpired, customer.stray_words)
+
+    def readable(self, customer, survey):
+        """Only a scan of all records says what can still be read."""
+        words = customer.words | customer.stray_words | customer.attached
+        texts = [customer.read(seq) for seq, found in survey.places.items() if found & words]
+        return set(WORD.findall("".join([*texts, *map(customer.read_output, customer.outputs)])))
+
+    def hold_and_erase(self, customer, is_held, survey):
         # This also shows that no earlier erasure has taken anything of this customer.
         if not is_held:
             customer.change_hold("set")
         self.assertEqual(customer.erase(), "incomplete")
-        self.assertEqual(readable(), words)
+        words = customer.words | customer.stray_words | customer.attached
+        self.assertEqual(self.readable(customer, survey), words)
 
         customer.change_hold("lift")
         self.assertEqual(customer.erase(), "complete")
-        self.assertEqual(readable(), set())
+        self.assertEqual(self.readable(customer, survey), set())
 
 
 class Neighbours(WithModel):
@@ -424,20 +615,16 @@ class Neighbours(WithModel):
         request = str(uuid.uuid4())
         customer.headers = {"x-request-id": request}
         chat = customer.turn()
-        customer.id = request
-        customer.event_review()
+        customer.stray_review(request)
+        words = customer.words | customer.stray_words
         for customer.id in [request, chat]:
             for verb in [customer.verb_1_evidence, customer.verb_show, customer.verb_report]:
-                self.assertEqual(set(WORD.findall(verb())), customer.words, verb.__name__)
+                self.assertEqual(set(WORD.findall(verb())), words, verb.__name__)
 
         one_case = self.ledger.attempt("record", "show", chat, "--html", "chat.html")
         self.assertIn(f"lacks the reviews and outcomes under `{request}`", one_case.stderr)
 
-        report = ["report", "--person", customer.person, "--contents", "--out", "person.html"]
-        self.assertIn("under the ID of one of", self.ledger.attempt(*report).stderr)
-        self.ledger.run(*report, "--include", "all")
-        page = (self.ledger.folder / "person.html").read_text()
-        self.assertEqual(set(WORD.findall(page)), customer.words)
+        customer.ask_for_access(None)
 
         client.set_hold(request, approver="legal")
         self.assertEqual(client.erase_decision(chat, **ORDER).status, "incomplete")
@@ -495,6 +682,60 @@ class Neighbours(WithModel):
         retraction = self.ledger.api(f"cases/{customer.id}/retractions", ORDER).json()
         self.assertEqual(len(retraction["records"]), 3)
 
+    def check_a_decision_is_exact_whatever_chats_have_its_id(self, customer, client):
+        clerk = Customer(new_id(), self.ledger)
+        clerk.headers = {"x-session-id": customer.id}
+        clerk.turn()
+
+        # The review comes first, so it can only join the clerk's chat.
+        review = candor.Record(customer.id, {"reviewer": "u-4", "action": "confirm"}, kind="review")
+        (joined,) = client.add_all([review], deduplicate=True)
+        customer.way_sdk()
+        (repeated,) = client.add_all([review], deduplicate=True)
+        self.assertEqual(repeated.seq, joined.seq)
+        self.assertIn(joined.seq, [record.seq for record in client.find(decision=customer.id)])
+
+        exported = self.ledger.attempt("evidence", customer.id, "--contents", "--out", "one.json")
+        self.assertIn(joined.subject.removeprefix("decision:"), exported.stderr)
+        self.assertEqual(set(WORD.findall(customer.verb_1_evidence())), customer.words)
+        retraction = self.ledger.api(f"cases/{customer.id}/retractions", ORDER | {"dry_run": True})
+        self.assertEqual(len(retraction.json()["records"]), 1)
+
+        self.assertEqual(client.erase_decision(customer.id, **ORDER).status, "complete")
+        clerk.id = joined.subject
+        self.assertEqual(set(WORD.findall(clerk.verb_transcript())), clerk.words)
+
+    def check_an_ambiguous_review_stays_and_its_writer_is_warned(self, customer, client):
+        for each in [customer, Customer(new_id(), self.ledger)]:
+            each.headers = {"x-session-id": "7"}
+            each.turn()
+        self.ledger.wait_until_recorded()
+
+        fields = ["--field=reviewer=u-4", "--field=action=stop"]
+        added = self.ledger.attempt("record", "add", "7", "--kind=review", *fields)
+        self.assertIn("decision:7", added.stdout)
+        self.assertIn("leads to several chats", added.stderr)
+
+    def check_a_greeting_does_not_spread_a_hold(self, customer, client):
+        request = {"model": "m", "messages": [{"role": "user", "content": "Hello"}]}
+        greeting = {"role": "assistant", "content": "Hello, how can I help?"}
+        for headers in [{"x-session-id": customer.id}, {}, {}]:
+            reply = completion(greeting["content"], id=new_id())
+            self.ledger.call("chat/completions", reply, json=request, headers=headers)
+        for _ in range(2):
+            stranger = Customer(new_id(), self.ledger, history=[*request["messages"], greeting])
+            stranger.is_named = False
+            stranger.turn()
+
+        held = json.loads(
+            self.ledger.run("hold", "set", customer.id, "--approver=legal", "--output=json")
+        )
+        self.assertEqual(held["other_cases"], [])
+
+    def check_a_phrase_search_misses_nothing_in_empty_arguments(self, customer, client):
+        client.add(customer.id, {"tool": "look_up"}, kind="tool", contents={"arguments": "{}"})
+        self.assertFalse(client.find_phrase("look", decision=customer.id).not_searched)
+
     def check_no_session_is_proved_absent(self, customer, client):
         customer.way_session()
         self.ledger.wait_until_recorded()
@@ -504,17 +745,91 @@ class Neighbours(WithModel):
     # This one comes last, because its rules make the others' contents due.
     def check_z_a_review_has_the_minimum_of_its_chat(self, customer, client):
         customer.way_session()
-        customer.event_review()
+        customer.stray_review(customer.id)
         stranger = Customer(new_id(), self.ledger)
-        stranger.event_review()
+        stranger.stray_review(stranger.id)
 
         rule = "[[retention.rule]]\nname = '{}'\n{}\n".format
         rules = rule("chats", "model = 'm'\ndays = 30") + rule("rest", "days = 0")
         (self.ledger.folder / "settings.toml").write_text(rules)
         self.ledger.run("settings", "set", "settings.toml")
         self.ledger.run("retention", "run", "--approver", "dpo")
-        self.assertEqual(set(WORD.findall(customer.verb_transcript())), customer.words)
+        words = customer.words | customer.stray_words
+        self.assertEqual(set(WORD.findall(customer.verb_transcript())), words)
         self.assertEqual(WORD.findall(stranger.verb_transcript()), [])
+
+
+class Strays(WithModel):
+    def test_a_stop_outside_its_chat_is_a_finding_until_it_is_filed_or_dismissed(self):
+        self.ledger = ledger = Ledger(
+            Path(self.enterContext(tempfile.TemporaryDirectory())), self.model
+        )
+        self.addCleanup(ledger.stop)
+        (ledger.folder / "mandate.json").write_text("{}")
+        ledger.run("role", "grant", "approve", "administrator")
+        ledger.run("model", "approve", "m/m-1", "mandate.json")
+
+        # One stop comes before its call, one from a writer without the setting, and one is obeyed.
+        early, unset, obeyed = [Customer(seed, ledger, is_named=False) for seed in range(3)]
+        early.id = "chat-17"
+        ledger.client.add(early.id, {"reviewer": "u-4", "action": "stop"}, kind="review")
+        for customer in [early, unset, obeyed]:
+            customer.way_session()
+        ledger.wait_until_recorded()
+        for customer in [unset, obeyed]:
+            fields = [
+                "--field=reviewer=u-4",
+                "--field=action=stop",
+                "--config",
+                ledger.earlier_config,
+            ]
+            ledger.run("record", "add", customer.id, "--kind=review", *fields)
+        chats = [self.chat_of(customer) for customer in [early, unset, obeyed]]
+        for chat in chats[:2]:
+            ledger.client.add(chat, {"action": "sent"}, kind="outcome")
+
+        self.assertEqual(self.reported(), {chats[0], chats[1]})
+        log = (ledger.folder / "log").read_text
+        wait_for(lambda: "/sign-in" in log(), log)
+        link = re.search(r"http\S+/sign-in\?code=\w+", log())
+        self.console = self.enterContext(httpx.Client(follow_redirects=True, timeout=TIMEOUT_S))
+        self.console.base_url = self.console.get(link[0]).url.join("/")
+        for chat in chats[:2]:
+            wait_for(lambda chat=chat: "File it in this chat" in self.page(chat), str)
+        self.assertNotIn("File it in this chat", self.page(chats[2]))
+
+        self.press("file", chats[0])
+        self.press("dismiss", chats[1])
+        for chat, is_violation in [(chats[0], True), (chats[1], False)]:
+            wait_for(lambda chat=chat: "File it in this chat" not in self.page(chat), str)
+            verdict = ledger.api(f"cases/{chat}").json()["judgement"]
+            self.assertEqual(IGNORED_STOP in json.dumps(verdict), is_violation)
+        self.assertEqual(self.reported(), set())
+
+    def chat_of(self, customer):
+        (call,) = self.ledger.client.find(decision=customer.id, kind="inference")
+        return call.subject.removeprefix("decision:")
+
+    def reported(self):
+        """Returns the chats that a report on the period warns of, and also names on its page."""
+        done = self.ledger.attempt("report", "--model", "m", "--wait=0", "--out", "period.html")
+        self.assertEqual(done.returncode, 0, done.stderr)
+        named = re.compile(r"outside its chat, and would change .*? The chat is case (\w+)")
+        warned = set(named.findall(done.stderr))
+        self.assertLessEqual(
+            warned, set(named.findall((self.ledger.folder / "period.html").read_text()))
+        )
+        return warned
+
+    def page(self, chat):
+        return self.console.get("/case", params={"id": chat}).raise_for_status().text
+
+    def press(self, button, chat):
+        form = re.search(r'(?s)<form action="/case/stray".*?</form>', self.page(chat))[0]
+        fields = dict(re.findall(r'type="hidden" name="([^"]+)" value="([^"]*)"', form))
+        origin = {"origin": str(self.console.base_url).rstrip("/")}
+        done = self.console.post("/case/stray", data=fields | {"step": button}, headers=origin)
+        self.assertIn("Recorded in entry", done.raise_for_status().text)
 
 
 if __name__ == "__main__":
