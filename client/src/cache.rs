@@ -34,12 +34,14 @@ pub(crate) mod export;
 pub(crate) mod flight;
 mod link;
 pub(crate) mod models;
+pub(crate) mod outputs;
 mod prepared;
 pub(crate) mod recipients;
 mod related;
 pub(crate) mod revocation;
 mod send;
 mod store;
+pub(crate) mod words;
 
 use convert::semantic_to_wire;
 

@@ -165,6 +165,10 @@ struct ConfigFile {
     /// `candor cache recipients` then names people. Default: false, and true in generated
     /// configurations.
     keep_person_ids: Option<bool>,
+    /// Whether the record of a call to `get_or_compute` keeps its answer, as erasable content. The case
+    /// then has it whatever becomes of the cached output. Default: false, and true in generated
+    /// configurations.
+    keep_answers: Option<bool>,
     /// Whether a digest of your own in a field such as `input_hash` is also kept as erasable content,
     /// so that it can be read back. The entry has only its keyed form. Default: false, and true in
     /// generated configurations.
@@ -310,7 +314,7 @@ pub fn check_config(text: &str) -> Result<(), ConfigError> {
 }
 
 /// Reads the privacy policy of a `client.toml`, which its `permanent_fields`, `erasable_fields`,
-/// `join_chats`, `keep_digests` and `keep_person_ids` define.
+/// `join_chats`, `keep_answers`, `keep_digests` and `keep_person_ids` define.
 ///
 /// # Errors
 /// See [`Config::read`].
@@ -334,6 +338,7 @@ pub fn read_privacy_policy(path: &Path) -> Result<PrivacyPolicy, ConfigError> {
     let keeps_person_ids = file.keep_person_ids == Some(true);
     Ok(policy
         .with_erasable(&erasable)
+        .with_answers(file.keep_answers == Some(true))
         .with_digests(file.keep_digests == Some(true))
         .with_joined_chats(file.join_chats == Some(true))
         .with_person_ids(keeps_person_ids))

@@ -8,6 +8,8 @@ use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
 use candor_records::names;
 
+pub use crate::cache::outputs::{output_in, output_of, recipient_rows, recipients_of};
+pub use crate::cache::words::words_ids;
 use crate::client::Client;
 use crate::erase::request_targets;
 use crate::error::Error;

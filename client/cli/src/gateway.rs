@@ -88,6 +88,7 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
             // The constant must stay readable as a `Config`, which cannot gain a key.
             let example = EXAMPLE
                 .replace("#store_embeddings = true", "store_embeddings = false")
+                .replace("#cache_classifiers = false", "cache_classifiers = true")
                 .replace("#record_parameters = false", "record_parameters = true")
                 .replace(
                     "#ingest_lines_as_calls = false",

@@ -59,8 +59,9 @@ def methods(owner, prefix):
 class Ledger:
     """A `candor serve` with its default settings, in front of a scripted model."""
 
-    def __init__(self, folder, model):
+    def __init__(self, folder, model, *options):
         self.folder = folder
+        self.options = options
         self.model = model
         self.env = {**os.environ, "CANDOR_CONFIG": str(folder / "ledger")}
         self.start()
@@ -70,6 +71,7 @@ class Ledger:
             address = f"127.0.0.1:{probe.getsockname()[1]}"
         self.url = f"http://{address}"
         options = ["--listen", address, "--upstream", self.model.url + "/v1", "--backup", "backup"]
+        options += self.options
         log = self.folder / "log"
         with log.open("w") as out:
             self.server = subprocess.Popen(
@@ -81,10 +83,10 @@ class Ledger:
         self.client = candor.open(self.folder / "ledger")
         self.token = (self.folder / "ledger/token").read_text().strip()
 
-        # A writer that was configured before reviews joined their chats.
+        # A writer that was configured before reviews joined their chats, and calls kept answers.
         settings = (self.folder / "ledger/client.toml").read_text()
         self.earlier_config = self.folder / "ledger/earlier.toml"
-        self.earlier_config.write_text(settings.replace("join_chats = true", ""))
+        self.earlier_config.write_text(re.sub("(join_chats|keep_answers) = true", "", settings))
 
     def stop(self):
         self.http.close()
@@ -158,7 +160,7 @@ class Customer:
     words: set = field(default_factory=set)
     """Those in the records of that ID."""
     attached: set = field(default_factory=set)
-    """Those in an upload or a cached output, which only a hold and an erasure reach."""
+    """Those in an upload, which no verb on a case shows."""
     stray_words: set = field(default_factory=set)
     """Those in reviews that stayed outside the chat, which not every verb reaches."""
     other_ids: list = field(default_factory=list)
@@ -277,7 +279,7 @@ class Customer:
         request = {"model": "m", "temperature": 0, "prompt": new_id()}
         fields = candor.request_fields(request, model_version="1", hardware_class="cpu")
         options = {"decision": self.id, "person": self.person, "sealed": True}
-        self.ledger.client.get_or_compute(fields, lambda: self.say(self.attached), 3600, **options)
+        self.ledger.client.get_or_compute(fields, self.say, 3600, **options)
         self.outputs.append(self.ledger.client.fingerprint(fields))
 
     def read_output(self, fingerprint):
@@ -362,7 +364,9 @@ class Customer:
 
     def event_retraction(self):
         fields = {"reviewer": "u-5", "action": "confirm"}
-        added = self.ledger.client.add(self.id, fields, kind="review", contents={"why": self.say()})
+        # An ID that has a stray has entries, so the next review stays with that one.
+        why = self.say(self.stray_words if self.id in self.stray_ids else None)
+        added = self.ledger.client.add(self.id, fields, kind="review", contents={"why": why})
         if self.chance.random() < 0.5:
             self.ledger.client.retract(entries=added.seq, **ORDER)
             return
@@ -431,13 +435,14 @@ class Customer:
 
     def ask_for_access(self, _):
         if self.is_named:
-            self.ledger.run("report", "--person", self.person, "--contents", "--out", "person.html")
+            command = ["report", "--person", self.person, "--contents", "--out", "person.html"]
+            # The turns before a sign-in under a short ID are only listed, with their reviews.
+            if "event_sign_in" in self.story:
+                command += ["--include", "all"]
+            self.ledger.run(*command)
             found = set(WORD.findall((self.ledger.folder / "person.html").read_text()))
-            expected = self.words | self.stray_words
-            assert expected <= found <= expected | self.attached, (
-                expected - found,
-                found - expected,
-            )
+            expected = self.words | self.stray_words | self.attached
+            assert found == expected, (expected - found, found - expected)
 
     def entries(self, records):
         return [record["entry"] for record in records]

@@ -59,7 +59,8 @@ class Models(BaseHTTPRequestHandler):
             facts = {pair[name].split(" (")[0] for name in ("fresh_answer", "stored_answer")}
             body = completion("Yes." if len(facts) == 1 else "No.")
         else:
-            body = completion(f"{self.server.fact} ({uuid.uuid4().hex})")
+            detail = self.server.detail or uuid.uuid4().hex
+            body = completion(f"{self.server.fact} ({detail})", id=uuid.uuid4().hex)
         data = json.dumps(body).encode()
         self.send_response(200)
         self.send_header("content-type", "application/json")
@@ -74,6 +75,7 @@ class Semantic(unittest.TestCase):
     def setUp(self):
         self.models = ThreadingHTTPServer(("127.0.0.1", 0), Models)
         self.models.fact, self.models.has_encoder = "It takes 5 days", True
+        self.models.detail = None
         threading.Thread(target=self.models.serve_forever, daemon=True).start()
         self.name = "r" + uuid.uuid4().hex
 
@@ -148,6 +150,19 @@ class Semantic(unittest.TestCase):
         self.assertEqual(len(hashes), 3, "the system prompt, the canonical one and the original")
         for expected in ("encoder@1", "candor_threshold", record["similarity"].rstrip("0")):
             self.assertIn(expected, trail)
+
+    def test_revoked_words_do_not_return_as_the_answer_of_a_similar_prompt(self):
+        self.models.detail = "always"
+        gateway = self.start(mode="serve", false_hit_budget=1, check_rate=0)
+        self.assertEqual([self.send(gateway, prompt) for prompt in CARD[:3]][-1], "served")
+        gateway.wait_until_recorded()
+        run("cache", "revoke", self.last.headers["x-candor-fingerprint"], "--reason", "wrong")
+
+        for fact, expected in [("It takes 5 days", "miss"), ("It takes 9 days", "hit")]:
+            self.models.fact = fact
+            for _ in range(2):
+                self.send(gateway, CARD[2])
+            self.assertEqual(self.last.headers["x-candor-cache"], expected)
 
     def test_serving_starts_after_a_good_block_and_ends_when_the_model_changes_its_answers(self):
         # Five faultless checks bound the rate of wrong hits by 45.07%.

@@ -75,6 +75,9 @@ pub(crate) fn raw_answer(answer: sdk::Answer<Bytes>) -> RawAnswer {
             "the output is returned without being recorded: {}",
             error.code()
         )),
+        _ if answer.is_left_out => {
+            Some("the call is recorded without its answer, which is too large".to_owned())
+        }
         _ => None,
     };
     (answer.media_type, answer.value.into(), warning)

@@ -40,7 +40,7 @@ mod _candor {
     #[pymodule_export]
     use crate::results::{AuditTrail, Recorded, SearchPage};
     #[pymodule_export]
-    use crate::schema::{field_warnings, subject_warning};
+    use crate::schema::{describe_credential, field_warnings, subject_warning};
     #[pymodule_export]
     use crate::termination::after_fork;
 

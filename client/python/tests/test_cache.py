@@ -13,16 +13,35 @@ import subprocess
 import sys
 import time
 import unittest
-from datetime import datetime, timezone
+from dataclasses import dataclass
+from datetime import date, datetime, timezone
+from decimal import Decimal
+from enum import Enum
 from pathlib import Path
+from typing import Any
 
 import candor
+import numpy as np
+from numpy.typing import NDArray
 from support import TIMEOUT_S, ClusterTest
 
 DIRECTORY = Path(os.environ["CANDOR_CONFIG"]).parent
 
 # `candor.verify` runs the program, which only a wheel brings with it.
 os.environ["PATH"] += os.pathsep + str(Path(os.environ["CANDOR"]).absolute().parent)
+
+
+class Verdict(Enum):
+    FRAUD = 1
+
+
+@dataclass(frozen=True)
+class Claim:
+    verdict: Verdict
+    scores: tuple[float, int]
+    amounts: dict[int, Decimal]
+    filed: date
+    earlier: Claim | None
 
 
 class CacheTest(ClusterTest):
@@ -133,10 +152,37 @@ class GetOrCompute(CacheTest):
                 answer = self.client.get_or_compute(fields, compute, 60)
                 self.assertEqual((type(answer), answer), (type(output), output))
 
-        for output in [(1, 2), {1: 2}, object()]:
-            with self.assertRaises(candor.FieldError) as caught:
-                self.client.get_or_compute(self.fields(), lambda output=output: output, 60)
-            self.assertIs(caught.exception.output, output)
+        output = object()
+        with self.assertRaises(candor.FieldError) as caught:
+            self.client.get_or_compute(self.fields(), lambda: output, 60)
+        self.assertIs(caught.exception.output, output)
+
+    def test_a_classifiers_result_comes_back_as_its_annotated_type(self):
+        claim = Claim(Verdict.FRAUD, (0.5, 2), {7: Decimal("0.10")}, date(2026, 3, 1), None)
+        for hint, output, expected in [
+            (Claim, claim, claim),
+            (list[Claim] | None, [claim], [claim]),
+            (tuple[str, float], ("fraud", np.float32(0.5)), ("fraud", 0.5)),
+            (np.int64, np.int64(3), np.int64(3)),
+            # Without an annotation it is JSON data, and what was JSON data stays that.
+            (Any, (1, 2), [1, 2]),
+            (tuple, [1, 2], [1, 2]),
+        ]:
+            outputs = [output]
+
+            def classify(outputs=outputs):
+                return outputs.pop()
+
+            classify.__annotations__["return"] = hint
+            cached = self.client.cached(lambda hint=hint: self.fields(repr(hint)), 60)(classify)
+            for answer in [cached(), cached()]:
+                self.assertEqual((type(answer), answer), (type(expected), expected))
+
+        @self.client.cached(self.fields, 60)
+        def score() -> NDArray[np.float32]:
+            return np.array([[0.1, np.nan]], dtype=np.float32)
+
+        np.testing.assert_array_equal(score(), score.__wrapped__(), strict=True)
 
     def test_a_decorated_function_may_ask_the_same_again_and_be_refreshed(self):
         @self.client.cached(self.fields, 60)

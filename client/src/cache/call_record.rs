@@ -1,11 +1,13 @@
-//! The record of a call to `get_or_compute`, which says for whom the output was.
+//! The record of a call to `get_or_compute`, which says for whom the output was, and may keep it.
 
 use bytes::Bytes;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::{FieldError, FingerprintFields};
+use candor_proto::ErrorCode;
 use candor_records::privacy::PERSON_IDS_ROLE;
 use candor_records::schema::{CaptureMethod, RecordFields, RecordKind, ServedFrom, Status, field};
+use candor_records::transcript::role;
 use serde_json::{Value, json};
 
 use crate::client::Client;
@@ -83,7 +85,7 @@ impl CallRecord {
     pub(super) async fn add(
         &self,
         client: &Client,
-        answer: &Answer<Bytes>,
+        answer: &mut Answer<Bytes>,
         wait_for: Option<WaitFor>,
     ) -> Result<(), Error> {
         let fingerprint = TaggedDigest::sha3(answer.fingerprint.0).to_string();
@@ -111,8 +113,30 @@ impl CallRecord {
             wait_for: Some(wait_for.unwrap_or(WaitFor::Committed)),
             timeout: None,
         };
+        if client.privacy.keeps_answers() {
+            let whole = record
+                .clone()
+                .with(role::ANSWER, &answer.media_type, answer.value.clone());
+            match client.add_record(whole, options).await {
+                Err(error) if is_too_large(&error) => {
+                    tracing::warn!(problem = %error, "a call is recorded without its answer");
+                    answer.is_left_out = true;
+                }
+                added => return added.map(drop),
+            }
+        }
         client.add_record(record, options).await.map(drop)
     }
+}
+
+fn is_too_large(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Field(FieldError {
+            field: "contents",
+            ..
+        })
+    ) || error.error_code() == Some(ErrorCode::TooLarge)
 }
 
 /// Returns the input and output tokens, if the output is a response of `OpenAI` or Anthropic.

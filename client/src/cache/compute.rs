@@ -67,8 +67,8 @@ impl Client {
     /// output for `ttl`.
     ///
     /// Equal calls in this process share one computation. If another process stores its output
-    /// first, that one is returned. An output that is barred from the cache, because it is revoked
-    /// or erased or its model is retired, is returned without being cached.
+    /// first, that one is returned. An output that is barred from the cache, because it or its words
+    /// are revoked, it was erased on request or its model is retired, is returned without being cached.
     ///
     /// # Errors
     /// See [`ComputeError`]. Once a call has found the ledger unavailable, the next ones fail at
@@ -326,7 +326,7 @@ impl Computation {
             return Ok(answer);
         };
 
-        let added = record.add(&self.client, &answer, self.options.wait_for);
+        let added = record.add(&self.client, &mut answer, self.options.wait_for);
         if let Err(error) = self.client.unless_unavailable(added).await {
             answer.source = AnswerSource::Unrecorded(self.tolerate(error)?);
         }
@@ -356,6 +356,7 @@ impl Computation {
             media_type: media_type.to_owned(),
             fingerprint: self.fingerprint,
             source,
+            is_left_out: false,
         }
     }
 }
@@ -373,6 +374,7 @@ impl Answer<Bytes> {
             media_type: self.media_type,
             fingerprint: self.fingerprint,
             source: self.source,
+            is_left_out: self.is_left_out,
         })
     }
 }

@@ -19,6 +19,9 @@ use crate::verify::tagged;
 /// No further earlier key is used beyond this many aliases, to stay within a node's limit.
 const ALIASES_MAX: usize = 900;
 
+/// The salts that one call asks about.
+const SALTS_AT_ONCE: u32 = 16;
+
 /// One output to store.
 pub(super) struct PreparedSet {
     plain: SetItem,
@@ -26,11 +29,27 @@ pub(super) struct PreparedSet {
     /// Whether it was prepared for nodes that take conditions.
     pub(super) has_result_service: bool,
     pub(super) item: SetItem,
-    /// The fingerprints that must not be REVOKED.
-    guards: Vec<Fingerprint>,
-    /// The same output in the other form, first, and then in both forms under each earlier key.
-    /// Before version 6 of the rules there is only one form.
-    aliases: Vec<(Fingerprint, [u8; 32])>,
+    /// The node reports the first that matches, so those that can only bar come first.
+    pub(super) aliases: Vec<Alias>,
+}
+
+/// A result whose state in the ledger decides whether and how the output is stored.
+#[derive(Clone, Copy)]
+pub(super) struct Alias {
+    pub(super) fingerprint: Fingerprint,
+    /// Without one, the fingerprint must not be REVOKED, whatever its output.
+    pub(super) output: Option<[u8; 32]>,
+    pub(super) kind: AliasKind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum AliasKind {
+    /// Only its revocation bars the output.
+    Guard,
+    /// A guard under an earlier tenant key.
+    EarlierGuard,
+    /// The same output in a form, under the earlier key at this position or under the current one.
+    Output(Option<usize>, OutputForm),
 }
 
 impl PreparedSet {
@@ -45,7 +64,7 @@ impl PreparedSet {
         plain: SetItem,
     ) -> Result<Self, FieldError> {
         let form = if inner.has_output_keys && state.has_result_service() {
-            OutputForm::OwnKey
+            OutputForm::OwnKey(0)
         } else {
             OutputForm::Shared
         };
@@ -74,102 +93,139 @@ impl PreparedSet {
         form: OutputForm,
         has_result_service: bool,
     ) -> Result<Self, FieldError> {
-        let encoded = plain.clone().with_encoded_names();
-        let item = match &inner.tenant_key {
-            Some(key) => encoded.concealed(key, form, &|bytes| inner.env.fill(bytes))?,
-            None => encoded,
+        let guard = |fingerprint, output| Alias {
+            fingerprint,
+            output,
+            kind: AliasKind::Guard,
         };
-
-        let mut guards = Vec::new();
+        let mut aliases = Vec::new();
         for fields in &plain.guards {
-            guards.push(inner.conceal(fields.clone())?.fingerprint());
+            aliases.push(guard(inner.conceal(fields.clone())?.fingerprint(), None));
         }
+        aliases.extend(
+            plain
+                .guarding_results
+                .iter()
+                .map(|result| guard(*result, None)),
+        );
+        aliases.extend(
+            plain
+                .same_words
+                .iter()
+                .map(|(result, output)| guard(*result, Some(*output))),
+        );
 
         let mut set = Self {
+            item: conceal(inner, &plain, form)?,
             plain,
             form,
             has_result_service,
-            item,
-            guards,
-            aliases: Vec::new(),
+            aliases,
         };
         if let Some(key) = &inner.tenant_key
             && set.item.fields.pattern() != Pattern::ResultOnly
         {
-            set.add_aliases(inner, key)?;
+            set.add_other_names(inner, key)?;
         }
         Ok(set)
     }
 
-    fn add_aliases(&mut self, inner: &Inner, key: &TenantKey) -> Result<(), FieldError> {
-        let name = |key, form| {
-            let item = self
-                .plain
-                .concealed(key, form, &|bytes| inner.env.fill(bytes))?;
-            Ok::<_, FieldError>((item.fields.fingerprint(), item.output_hash))
-        };
-
+    /// Adds the same output in both forms under each earlier key, and then in the other form. Before
+    /// version 6 of the rules there is only one form.
+    fn add_other_names(&mut self, inner: &Inner, key: &TenantKey) -> Result<(), FieldError> {
+        let mut outputs = Vec::new();
         if self.has_result_service {
-            self.aliases.push(name(key, self.form.other())?);
+            let other = match self.form {
+                OutputForm::Shared => OutputForm::OwnKey(0),
+                OutputForm::OwnKey(_) => OutputForm::Shared,
+            };
+            outputs.push(self.name(inner, None, other)?);
         }
-        for earlier in key.earlier().iter().rev() {
-            if self.guards.len() + self.aliases.len() > ALIASES_MAX {
+
+        for (position, earlier) in key.earlier().iter().enumerate().rev() {
+            if self.aliases.len() + outputs.len() > ALIASES_MAX {
                 break;
             }
 
-            self.aliases.push(name(earlier, OutputForm::Shared)?);
+            outputs.push(self.name(inner, Some(position), OutputForm::Shared)?);
             if self.has_result_service {
-                self.aliases.push(name(earlier, OutputForm::OwnKey)?);
+                outputs.push(self.name(inner, Some(position), OutputForm::OwnKey(0))?);
             }
             for fields in &self.plain.guards {
-                let guard = earlier.conceal(fields.clone())?;
-                self.guards.push(guard.fingerprint());
+                self.aliases.push(Alias {
+                    fingerprint: earlier.conceal(fields.clone())?.fingerprint(),
+                    output: None,
+                    kind: AliasKind::EarlierGuard,
+                });
             }
         }
+        self.aliases.extend(outputs.into_iter().rev());
         Ok(())
+    }
+
+    fn name(
+        &self,
+        inner: &Inner,
+        earlier: Option<usize>,
+        form: OutputForm,
+    ) -> Result<Alias, FieldError> {
+        let current = inner.tenant_key.as_deref();
+        let current = current.expect("invariant: only an encrypted output has other names");
+        let key = earlier.and_then(|position| current.earlier().get(position));
+        let fill = |bytes: &mut [u8]| inner.env.fill(bytes);
+        let item = self
+            .plain
+            .concealed(key.map_or(current, AsRef::as_ref), form, &fill)?;
+        Ok(Alias {
+            fingerprint: item.fields.fingerprint(),
+            output: Some(item.output_hash),
+            kind: AliasKind::Output(earlier, form),
+        })
+    }
+
+    /// Returns the names under the salts from `first` on. Only the last one that is used matters, so
+    /// they are in reverse.
+    fn salted_names(
+        &self,
+        inner: &Inner,
+        earlier: Option<usize>,
+        first: u32,
+    ) -> Result<Vec<Alias>, FieldError> {
+        let numbers = (first..first.saturating_add(SALTS_AT_ONCE)).rev();
+        numbers
+            .map(|number| self.name(inner, earlier, OutputForm::OwnKey(number)))
+            .collect()
     }
 
     /// Returns whether it has conditions, and the nodes take them.
     pub(super) fn is_conditional(&self) -> bool {
-        let has_conditions =
-            self.item.is_refresh || !self.guards.is_empty() || !self.aliases.is_empty();
-        has_conditions && self.has_result_service
+        (self.item.is_refresh || !self.aliases.is_empty()) && self.has_result_service
     }
 
-    pub(super) fn alias_count(&self) -> usize {
-        self.guards.len() + self.aliases.len()
-    }
-
-    /// Returns the guards and the aliases. The node reports the first that matches, so those that can
-    /// only bar come first.
-    pub(super) fn names(&self) -> impl Iterator<Item = (Fingerprint, Option<[u8; 32]>)> {
-        let guards = self.guards.iter().map(|guard| (*guard, None));
-        let aliases = self.aliases.iter().rev();
-        guards.chain(aliases.map(|(fingerprint, output)| (*fingerprint, Some(*output))))
-    }
-
-    /// Returns the fingerprints at these positions of [`Self::names`] that are under earlier keys.
+    /// Returns the fingerprints of the aliases at these positions that are under earlier keys.
     pub(super) fn earlier_among(&self, positions: &[u32]) -> BTreeSet<Fingerprint> {
-        if positions.is_empty() {
-            return BTreeSet::new();
-        }
-
         let own = self.item.fields.fingerprint();
-        let names = (0..).zip(self.names()).skip(self.plain.guards.len());
-        names
-            .filter(|(position, (other, _))| positions.contains(position) && *other != own)
-            .map(|(_, (other, _))| other)
+        let aliases = positions
+            .iter()
+            .filter_map(|position| self.alias(*position));
+        aliases
+            .filter(|alias| alias.kind != AliasKind::Guard && alias.fingerprint != own)
+            .map(|alias| alias.fingerprint)
             .collect()
     }
 
+    pub(super) fn alias(&self, position: u32) -> Option<Alias> {
+        self.aliases.get(usize::try_from(position).ok()?).copied()
+    }
+
     pub(super) fn to_pending(&self) -> PendingSet {
-        let to_wire = |(fingerprint, output): (Fingerprint, Option<[u8; 32]>)| wire::Alias {
-            fingerprint: fingerprint.to_string(),
-            output_hash: output.as_ref().map(tagged).unwrap_or_default(),
+        let to_wire = |alias: &Alias| wire::Alias {
+            fingerprint: alias.fingerprint.to_string(),
+            output_hash: alias.output.as_ref().map(tagged).unwrap_or_default(),
         };
 
         let is_conditional = self.is_conditional();
-        let aliases = is_conditional.then(|| self.names().map(to_wire).collect());
+        let aliases = is_conditional.then(|| self.aliases.iter().map(to_wire).collect());
         PendingSet {
             item: self.item.clone(),
             subject: Subject::Fingerprint(self.item.fields.fingerprint()),
@@ -178,30 +234,101 @@ impl PreparedSet {
         }
     }
 
-    /// Adapts the item to an alias that the ledger knows, so that it can be sent again.
+    /// Makes the next call find the erasure for which the rules have refused the output. Returns
+    /// false if no other salt can help.
+    pub(super) fn ask_for_erasure(&mut self, inner: &Inner) -> Result<bool, FieldError> {
+        let own = AliasKind::Output(None, self.form);
+        let has_asked = self.aliases.iter().any(|alias| alias.kind == own);
+        if self.form != OutputForm::OwnKey(0) || inner.tenant_key.is_none() || has_asked {
+            return Ok(false);
+        }
+
+        let names = self.salted_names(inner, None, 0)?;
+        self.aliases.extend(names);
+        Ok(true)
+    }
+
+    /// Adapts the item to an alias that the ledger knows, so that it can be sent again. That alias is
+    /// then gone. `is_by_retention` says what has erased it.
     ///
     /// # Errors
     /// [`Error::Refused`] if the alias bars it.
-    pub(super) fn follow(&mut self, inner: &Inner, found: &wire::AliasMatch) -> Result<(), Error> {
-        let reason = match found.state() {
-            ResultState::Active => return Ok(self.take_active_form(inner, found.index)?),
-            ResultState::Erased => "output_erased",
-            ResultState::Superseded => "superseded",
-            _ => "output_revoked",
+    pub(super) fn follow(
+        &mut self,
+        inner: &Inner,
+        found: &wire::AliasMatch,
+        is_by_retention: bool,
+    ) -> Result<(), Error> {
+        let bar = |reason| Err(barred(Seq(found.seq), reason));
+        let Some(alias) = self.alias(found.index) else {
+            return bar("output_revoked");
         };
-        Err(barred(Seq(found.seq), reason))
-    }
 
-    fn take_active_form(&mut self, inner: &Inner, index: u32) -> Result<(), FieldError> {
-        let last = self.alias_count().saturating_sub(1);
-        if usize::try_from(index) == Ok(last) {
-            *self = Self::in_form(inner, self.plain.clone(), self.form.other(), true)?;
-        } else {
-            // A caller's own pseudonyms give one fingerprint under every key. An earlier key
-            // cannot renew, so this is a conflict, and any bar was found before.
-            self.aliases.clear();
+        match (found.state(), alias.kind) {
+            (ResultState::Active, AliasKind::Output(earlier, form)) => {
+                // A caller's own pseudonyms give one fingerprint under every key. An earlier key
+                // cannot renew, so that is a conflict. Any bar was found before.
+                if earlier.is_none() {
+                    self.take_form(inner, form)?;
+                }
+                self.aliases
+                    .retain(|other| !matches!(other.kind, AliasKind::Output(..)));
+            }
+            (ResultState::Erased, AliasKind::Output(earlier, form)) if is_by_retention => {
+                self.skip_erased(inner, earlier, form)?;
+            }
+            (ResultState::Erased, AliasKind::Output(..)) => return bar("output_erased"),
+            (ResultState::Superseded, AliasKind::Output(..)) => return bar("superseded"),
+            (ResultState::Active | ResultState::Erased | ResultState::Superseded, _) => {
+                self.aliases
+                    .retain(|other| other.kind != alias.kind || other.output != alias.output);
+            }
+            _ => return bar("output_revoked"),
         }
         Ok(())
+    }
+
+    /// Goes on to the salts after one that retention has erased.
+    fn skip_erased(
+        &mut self,
+        inner: &Inner,
+        earlier: Option<usize>,
+        form: OutputForm,
+    ) -> Result<(), FieldError> {
+        let OutputForm::OwnKey(number) = form else {
+            self.aliases
+                .retain(|alias| alias.kind != AliasKind::Output(earlier, form));
+            return Ok(());
+        };
+
+        let next = number.saturating_add(1);
+        if earlier.is_none() && self.form != OutputForm::Shared {
+            self.take_form(inner, OutputForm::OwnKey(next))?;
+        }
+        let is_outdated = |alias: &Alias| matches!(alias.kind, AliasKind::Output(key, OutputForm::OwnKey(_)) if key == earlier);
+        let position = self
+            .aliases
+            .iter()
+            .position(is_outdated)
+            .unwrap_or_default();
+        let names = self.salted_names(inner, earlier, next)?;
+        self.aliases.retain(|alias| !is_outdated(alias));
+        self.aliases.splice(position..position, names);
+        Ok(())
+    }
+
+    fn take_form(&mut self, inner: &Inner, form: OutputForm) -> Result<(), FieldError> {
+        self.item = conceal(inner, &self.plain, form)?;
+        self.form = form;
+        Ok(())
+    }
+}
+
+fn conceal(inner: &Inner, plain: &SetItem, form: OutputForm) -> Result<SetItem, FieldError> {
+    let encoded = plain.clone().with_encoded_names();
+    match &inner.tenant_key {
+        Some(key) => encoded.concealed(key, form, &|bytes| inner.env.fill(bytes)),
+        None => Ok(encoded),
     }
 }
 

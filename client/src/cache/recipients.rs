@@ -6,6 +6,7 @@ use candor_ledger::batch_read::RECORDS_MAX;
 use candor_ledger::entry::{Body, Entry, SemanticMatch, Subject, Write, tenant};
 use candor_ledger::fingerprint::{FieldError, Fingerprint, Pattern};
 use candor_ledger::ids::Seq;
+use candor_ledger::rules::REFRESH_REASON;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
@@ -13,6 +14,7 @@ use candor_records::privacy::PERSON_IDS_ROLE;
 use candor_records::schema::{RecordKind, field};
 use candor_records::view::Record;
 
+use super::words::trace_of;
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::batch_read::{Access, Wanted};
@@ -36,6 +38,10 @@ pub struct Delivery {
     pub version: Option<u64>,
     /// The write whose output it received, likewise.
     pub stored_in: Option<Seq>,
+    /// The digest of that output, likewise.
+    pub output_hash: Option<[u8; 32]>,
+    /// Whether that output stands revoked.
+    pub is_revoked: bool,
     /// The principal that made the call to the ledger, such as a gateway.
     pub actor: String,
     /// The principal that called that gateway.
@@ -178,6 +184,7 @@ impl Delivery {
             "fingerprint": self.fingerprint.to_string(),
             "pseudonyms": self.pseudonyms,
             "note": note,
+            "revoked": self.is_revoked,
         })
     }
 
@@ -189,6 +196,8 @@ impl Delivery {
             fingerprint,
             version: None,
             stored_in: None,
+            output_hash: None,
+            is_revoked: false,
             actor: entry.actor.clone(),
             caller: None,
             case: None,
@@ -232,13 +241,7 @@ impl Client {
 
         let mut deliveries = Vec::new();
         for (fingerprint, trail) in results {
-            let calls = self.records_naming(fingerprint, RecordKind::Inference.name());
-            let mut calls = calls.await?;
-            calls.retain(|call| names(call) == Some(fingerprint));
-            if let Some(trail) = &trail {
-                self.add_unnamed_first_calls(trail, &mut calls).await?;
-            }
-
+            let calls = self.calls_naming(fingerprint, trail.as_ref()).await?;
             let mut found = join(fingerprint, trail.as_ref(), &calls);
             for chunk in found.chunks_mut(RECORDS_MAX) {
                 self.read_person_ids(chunk).await?;
@@ -250,6 +253,37 @@ impl Client {
         Ok(deliveries)
     }
 
+    /// Returns the records of the calls that got one output of a result.
+    pub(crate) async fn calls_of_output(
+        &self,
+        trail: &AuditTrail,
+        output: [u8; 32],
+    ) -> Result<Vec<Entry>, Error> {
+        let Some(fingerprint) = trail.fingerprint() else {
+            return Ok(Vec::new());
+        };
+
+        let calls = self.calls_naming(fingerprint, Some(trail)).await?;
+        let mut found = join(fingerprint, Some(trail), &calls);
+        found.retain(|(delivery, _)| delivery.output_hash == Some(output));
+        let records = found.into_iter().filter_map(|(_, call)| call);
+        Ok(records.map(|call| call.entry.clone()).collect())
+    }
+
+    async fn calls_naming(
+        &self,
+        fingerprint: Fingerprint,
+        trail: Option<&AuditTrail>,
+    ) -> Result<Vec<Entry>, Error> {
+        let calls = self.records_naming(fingerprint, RecordKind::Inference.name());
+        let mut calls = calls.await?;
+        calls.retain(|call| names(call) == Some(fingerprint));
+        if let Some(trail) = trail {
+            self.add_unnamed_first_calls(trail, &mut calls).await?;
+        }
+        Ok(calls)
+    }
+
     /// Adds the calls that wrote a result, and whose records do not name it. Gateways of 0.4.0 and
     /// earlier never did, and one that has just started may not know the version's generation.
     async fn add_unnamed_first_calls(
@@ -259,7 +293,7 @@ impl Client {
     ) -> Result<(), Error> {
         for (event, write) in trail.writes() {
             let is_candidate = |call: &Entry| has_written(call, &event.entry, write);
-            if write.told.trace_id.is_none() || calls.iter().any(is_candidate) {
+            if trace_of(write).is_none() || calls.iter().any(is_candidate) {
                 continue;
             }
 
@@ -354,6 +388,7 @@ fn join<'c>(
         let mut delivery = Delivery::new(entry, fingerprint, kind);
         delivery.version = Some(hit.version);
         delivery.stored_in = Some(hit.write_seq);
+        delivery.output_hash = Some(hit.output_hash);
         deliveries.push((delivery, call));
     }
 
@@ -361,10 +396,10 @@ fn join<'c>(
         let mut delivery = Delivery::new(&event.entry, fingerprint, DeliveryKind::Computed);
         delivery.version = Some(write.version);
         delivery.stored_in = Some(event.entry.seq);
+        delivery.output_hash = Some(write.output_hash);
         delivery.case.clone_from(&write.told.decision);
 
-        let is_its_call = |call: &Record<'_>| has_written(call.entry, &event.entry, write);
-        let position = computed.iter().position(is_its_call);
+        let position = position_of_writer(&computed, &event.entry, write);
         deliveries.push((delivery, position.map(|position| computed.remove(position))));
     }
 
@@ -373,7 +408,11 @@ fn join<'c>(
         deliveries.push((delivery, Some(call)));
     }
 
+    let revoked = trail.map(revoked_outputs).unwrap_or_default();
     for (delivery, call) in &mut deliveries {
+        delivery.is_revoked = delivery
+            .output_hash
+            .is_some_and(|output| revoked.contains(&output));
         if let Some(call) = call {
             delivery.add_call(*call);
         }
@@ -381,19 +420,41 @@ fn join<'c>(
     deliveries
 }
 
+/// Returns the position of the call that made a write. A case may have asked before, and got an
+/// answer that was not cached, so that is the last one which began in time.
+fn position_of_writer(calls: &[Record<'_>], entry: &Entry, write: &Write) -> Option<usize> {
+    let is_candidate = |call: &Record<'_>| has_written(call.entry, entry, write);
+    let in_time = calls
+        .iter()
+        .rposition(|call| is_candidate(call) && call.occurred() <= entry.time);
+    in_time.or_else(|| calls.iter().position(is_candidate))
+}
+
+fn revoked_outputs(trail: &AuditTrail) -> BTreeSet<[u8; 32]> {
+    let mut revoked = BTreeSet::new();
+    for event in &trail.entries {
+        match &event.entry.body {
+            Body::Revoke(body) if body.reason != REFRESH_REASON => revoked.insert(body.output_hash),
+            Body::Reinstate(body) => revoked.remove(&body.output_hash),
+            _ => false,
+        };
+    }
+    revoked
+}
+
 /// Returns the result that a call's record names.
-fn names(call: &Entry) -> Option<Fingerprint> {
+pub(super) fn names(call: &Entry) -> Option<Fingerprint> {
     Fingerprint::parse(Record::of(call)?.get(field::FINGERPRINT)?).ok()
 }
 
 /// Returns whether a call may be the one whose answer `entry` has cached.
-fn has_written(call: &Entry, entry: &Entry, write: &Write) -> bool {
+pub(super) fn has_written(call: &Entry, entry: &Entry, write: &Write) -> bool {
     let Some(record) = Record::of(call) else {
         return false;
     };
 
     // A gateway's call keeps its trace, but may join the case of a conversation after the write.
-    let is_same_call = match write.told.trace_id.as_deref() {
+    let is_same_call = match trace_of(write) {
         Some(trace) => record.get(field::TRACE_ID) == Some(trace),
         None => case_of(record) == write.told.decision.as_deref(),
     };

@@ -5,13 +5,17 @@ use std::time::Duration;
 
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Body;
+use candor_ledger::expiry::RETENTION_REASON;
 use candor_ledger::fingerprint::FieldError;
+use candor_ledger::ids::Seq;
 use candor_ledger::rules::REFRESH_REASON;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
+use candor_proto::audit_v1::ResultState;
+use candor_proto::cache_v1::AliasMatch;
 use futures::future::{join_all, try_join_all};
 
-use super::prepared::{PreparedSet, barred};
+use super::prepared::{Alias, AliasKind, PreparedSet, barred};
 use super::revocation::latest_change;
 use super::send::{ALIAS_BYTES, Wait};
 use crate::client::Client;
@@ -27,8 +31,8 @@ use crate::transport::register::WriteRequirements;
 /// Output bytes at which a batch is split. A single value of 8 MiB still fits.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The times that an output is sent: it may have to change its form, and a refresh may lose a race.
-const ROUNDS_MAX: usize = 4;
+/// A refresh that loses a race is sent again until this round.
+const REFRESH_ROUNDS_MAX: usize = 6;
 
 impl Client {
     /// Caches several outputs. Returns the outcomes in the order of `items`. An entry that is not
@@ -46,6 +50,11 @@ impl Client {
     ) -> Result<Vec<Result<Attested, Error>>, Error> {
         let inner = &*self.inner;
         inner.ensure_writer()?;
+        let mut items = items;
+        if let Err(error) = self.note_words(&mut items).await {
+            return Ok(vec![Err(error); items.len()]);
+        }
+
         let needs: Vec<_> = items.iter().map(WriteRequirements::for_result).collect();
         let known = inner.register.known();
         let sets: Vec<_> = items
@@ -95,6 +104,8 @@ impl Client {
             deadline: inner.deadline(item.options.timeout),
             is_single: true,
         };
+        let mut item = item;
+        self.note_words(slice::from_mut(&mut item)).await?;
         let needs = WriteRequirements::for_result(&item);
         let set = PreparedSet::new(inner, &inner.register.known(), item)?;
 
@@ -150,7 +161,10 @@ impl Client {
             return Ok(Vec::new());
         }
 
-        let reads = set.names().map(|(other, _)| self.result_trail(other));
+        let reads = set
+            .aliases
+            .iter()
+            .map(|alias| self.result_trail(alias.fingerprint));
         let trails = match try_join_all(reads).await {
             // A token that may only write could always store.
             Err(error) if error.error_code() == Some(ErrorCode::PermissionDenied) => Vec::new(),
@@ -158,15 +172,15 @@ impl Client {
         };
 
         let mut known = Vec::new();
-        for ((position, (_, output)), trail) in (0..).zip(set.names()).zip(&trails) {
+        for ((position, alias), trail) in (0..).zip(&set.aliases).zip(&trails) {
             let Some(trail) = trail else { continue };
-            if let Some(bar) = find_bar(trail, output) {
+            if let Some(bar) = find_bar(trail, alias) {
                 self.link_earlier(set, &[position]).await;
                 return Err(bar);
             }
 
             let newest = trail.newest_write().map(|(_, write)| write.output_hash);
-            if output.is_none() || output == newest {
+            if alias.output.is_none() || alias.output == newest {
                 known.push(position);
             }
         }
@@ -207,7 +221,10 @@ impl Client {
             }
         }
 
-        for _ in 0..ROUNDS_MAX {
+        // Following an alias removes it, or passes an erasure that the ledger has proved.
+        let mut round = 0;
+        while !pending.is_empty() {
+            round += 1;
             let sent: Vec<_> = pending.iter().map(|(set, ..)| set.to_pending()).collect();
             let results = self.send_sets(&sent, wait).await;
 
@@ -221,7 +238,7 @@ impl Client {
                         }
                         *outcome = self.with_seal(*written, wait).await;
                     }
-                    Ok(Stored::Alias(found)) => match set.follow(&self.inner, &found) {
+                    Ok(Stored::Alias(found)) => match self.follow_alias(set, &found).await {
                         Ok(()) => again.push((set, outcome, known)),
                         Err(error) => {
                             // The caller still gets the output, and so belongs to its recipients.
@@ -229,7 +246,15 @@ impl Client {
                             *outcome = Err(error);
                         }
                     },
-                    Err(error @ Error::Conflict { .. }) if set.item.is_refresh => {
+                    Err(Error::Refused { reason, .. })
+                        if reason == "output_erased"
+                            && matches!(set.ask_for_erasure(&self.inner), Ok(true)) =>
+                    {
+                        again.push((set, outcome, known));
+                    }
+                    Err(error @ Error::Conflict { .. })
+                        if set.item.is_refresh && round < REFRESH_ROUNDS_MAX =>
+                    {
                         *outcome = Err(error);
                         again.push((set, outcome, known));
                     }
@@ -239,6 +264,23 @@ impl Client {
             pending = again;
         }
         outcomes
+    }
+
+    async fn follow_alias(&self, set: &mut PreparedSet, found: &AliasMatch) -> Result<(), Error> {
+        let mut is_by_retention = false;
+        if found.state() == ResultState::Erased
+            && let Some(alias) = set.alias(found.index)
+            && alias.kind != AliasKind::Guard
+        {
+            is_by_retention = match self.entry(Seq(found.seq)).await {
+                Ok(erasure) => matches!(&erasure.entry.body, Body::Erase(erase)
+                    if Some(erase.digest) == alias.output && erase.reason.starts_with(RETENTION_REASON)),
+                Err(error) if error.is_transient() => return Err(error),
+                // An erasure that cannot be read may have been requested.
+                Err(_) => false,
+            };
+        }
+        set.follow(&self.inner, found, is_by_retention)
     }
 
     /// Adds the entry's proof, if the caller asked for it and the seal arrives before the deadline.
@@ -254,12 +296,14 @@ impl Client {
 }
 
 /// Returns the refusal for an output that a lifecycle bars, or without one for any output.
-fn find_bar(trail: &AuditTrail, output: Option<[u8; 32]>) -> Option<Error> {
-    let event = match output {
+fn find_bar(trail: &AuditTrail, alias: &Alias) -> Option<Error> {
+    let event = match alias.output {
         None => trail.standing_revocation()?,
         Some(output) => {
             let is_erasure = |event: &&TrailEntry| matches!(&event.entry.body, Body::Erase(erase) if erase.digest == output);
-            if let Some(erasure) = trail.entries.iter().find(is_erasure) {
+            if alias.kind != AliasKind::Guard
+                && let Some(erasure) = trail.entries.iter().find(is_erasure)
+            {
                 return Some(barred(erasure.entry.seq, "output_erased"));
             }
             latest_change(trail, output)?
@@ -274,7 +318,7 @@ fn find_bar(trail: &AuditTrail, output: Option<[u8; 32]>) -> Option<Error> {
 fn chunk_len(sets: &[PreparedSet]) -> usize {
     let mut bytes = 0;
     let fits = |set: &&PreparedSet| {
-        bytes += set.item.output.len() + set.alias_count() * ALIAS_BYTES;
+        bytes += set.item.output.len() + set.aliases.len() * ALIAS_BYTES;
         bytes <= BYTES_MAX
     };
     sets.iter().take(ITEMS_MAX).take_while(fits).count().max(1)

@@ -26,6 +26,11 @@ pub(super) fn listed(case: &Listed) -> Option<String> {
              erase it by this name"
                 .to_owned()
         }
+        (Link::ChatsCopy, _) => {
+            "a gateway's call in it got this output, and has it as its answer: to erase that too, erase \
+             the case by this name"
+                .to_owned()
+        }
         (Link::JoinedEarlier, _) => {
             "a chat with a review or an outcome that was added under this ID: to erase it too, erase \
              it by this name"

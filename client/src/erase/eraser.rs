@@ -8,6 +8,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_proto::ErrorCode;
 use candor_records::retraction;
+use candor_records::transcript::role;
 
 use super::describe;
 use super::outcome::{ErasedValue, Erasure, Remaining, RemainingReason};
@@ -41,6 +42,8 @@ pub(super) struct Eraser<'e> {
     /// If set, values are listed here instead of being erased.
     pub(super) dry_run: Option<Vec<(Subject, String)>>,
     pub(super) shared: SharedOutputs,
+    /// See [`ErasurePreview::losing_answers`](super::outcome::ErasurePreview::losing_answers).
+    pub(super) losing_answers: Vec<Subject>,
     pub(super) result: Erasure,
 }
 
@@ -74,6 +77,7 @@ impl<'e> Eraser<'e> {
             queue: Vec::new(),
             dry_run: None,
             shared: SharedOutputs::default(),
+            losing_answers: Vec::new(),
             result: Erasure::default(),
         }
     }
@@ -92,6 +96,12 @@ impl<'e> Eraser<'e> {
         }
 
         for member in members.into_iter().filter(|member| member.hold.is_none()) {
+            if member.link == Link::AnswerCopy {
+                let answer = [role::ANSWER.to_owned()];
+                self.erase_contents(member, &scope.spared, &answer).await?;
+                continue;
+            }
+
             self.erase_contents(member, &scope.spared, roles).await?;
             if let (Some((_, newest)), []) = (member.trail.newest_write(), &**roles) {
                 self.note_earlier_outputs(&member.trail, newest.output_hash);
@@ -109,6 +119,9 @@ impl<'e> Eraser<'e> {
 
         let erased: BTreeSet<_> = scope.cases().map(|case| &case.trail.subject).collect();
         for case in &scope.listed {
+            if case.link == Link::Recipient && !erased.contains(&case.subject) {
+                self.losing_answers.push(case.subject.clone());
+            }
             if let Some(description) = describe::listed(case)
                 && (case.seq.is_some() || !erased.contains(&case.subject))
             {

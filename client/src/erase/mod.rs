@@ -48,7 +48,8 @@ pub enum ErasureTarget<'t> {
     /// as [`Erasure::candidates`].
     Person(&'t str),
     /// A decision's or model's contents with these roles. Without roles, all its contents and the
-    /// cached outputs of its calls, or the latest output of a fingerprint. A decision ID stands for
+    /// cached outputs of its calls, or the latest output of a fingerprint with the copies that
+    /// `get_or_compute` has kept of it. A decision ID stands for
     /// all of its [cases](Client::cases), and for a conversation as far as that has no fork. A
     /// stranger's chat that has a decision's ID as its session's is only named.
     Subject(&'t Subject, &'t [String]),
@@ -241,11 +242,19 @@ impl Client {
 
         let retention = self.settings().await?.get().ok().flatten();
         let retention = retention.unwrap_or_default();
-        let minimums = Box::pin(self.unexpired_minimums(&retention, &erasable)).await?;
+        let losing_answers = eraser.losing_answers;
+        let mut affected = erasable.clone();
+        affected.extend(
+            losing_answers
+                .iter()
+                .map(|case| (case.clone(), String::new())),
+        );
+        let minimums = Box::pin(self.unexpired_minimums(&retention, &affected)).await?;
         Ok(ErasurePreview {
             minimums,
             erasable,
             other_results,
+            losing_answers,
             remaining: eraser.result.remaining,
             not_covered: eraser.result.not_covered,
             candidates: eraser.result.candidates,

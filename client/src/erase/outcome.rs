@@ -5,8 +5,9 @@ use std::fmt;
 
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
+use candor_records::names;
 
-use crate::error::Error;
+use crate::error::{Error, list_cases};
 use crate::record::person::Gap;
 use crate::response::recorded::Recorded;
 use crate::scope::candidate::Candidate;
@@ -59,6 +60,8 @@ pub struct ErasurePreview {
     /// How many of the last in `erasable` are not the target's. They are cached results of other
     /// requests, whose equal outputs have no keys of their own.
     pub other_results: usize,
+    /// The other cases that got one of the cached outputs, and keep no copy of it.
+    pub losing_answers: Vec<Subject>,
     /// What would still exist, and why.
     pub remaining: Vec<Remaining>,
     /// The parts of the ledger in which it could not look for the person.
@@ -137,6 +140,18 @@ impl ErasurePreview {
             sentences.push(format!(
                 "It would also take {results} of other requests, because equal outputs share a \
                  stored value unless `output_keys` is on."
+            ));
+        }
+        if !self.losing_answers.is_empty() {
+            let ids: Vec<_> = self
+                .losing_answers
+                .iter()
+                .map(names::display_subject)
+                .collect();
+            sentences.push(format!(
+                "{} would lose an answer that only the cache has: {}.",
+                counted(ids.len(), "other case"),
+                list_cases(&ids)
             ));
         }
         sentences.extend(self.minimums.iter().cloned());

@@ -1,6 +1,7 @@
 //! Erases values by their digests, one at a time or in batches.
 
 use candor_ledger::entry::{Body, Entry, Op, Subject};
+use candor_ledger::expiry::RETENTION_REASON;
 use candor_ledger::ids::RequestId;
 use candor_macros::compiled_once;
 use candor_proto::{ErrorCode, record_v1 as wire};
@@ -13,6 +14,7 @@ use crate::error::{Error, VerificationError};
 use crate::proof::unproven::{Unproven, check_equal};
 use crate::request::options::{ChangeOptions, acknowledgement};
 use crate::response::recorded::Recorded;
+use crate::scope::links::outputs;
 use crate::transport::batch::{ItemOutcome, Round, check_result_count, to_item_outcome};
 use crate::transport::call::CallKind;
 use crate::transport::change::ChangeResponse;
@@ -43,12 +45,54 @@ pub struct ValueToErase {
 impl Client {
     /// Erases an output or a content, identified by its SHA3-256, on all nodes and for every
     /// subject of the tenant that refers to it. Entries and proofs are unchanged. Later turns that
-    /// are rebuilt from the content become unreadable too, and the timeline names them.
+    /// are rebuilt from the content become unreadable too, and the timeline names them. For a fingerprint,
+    /// it also takes the copies that `get_or_compute` has kept of the output, unless they are held.
     ///
     /// # Errors
     /// See [`Error`].
     #[compiled_once]
     pub async fn erase(
+        &self,
+        subject: &Subject,
+        digest: [u8; 32],
+        reason: &str,
+        approver: &str,
+        options: ChangeOptions,
+    ) -> Result<Recorded, Error> {
+        // Each case keeps its copy for its own period.
+        if matches!(subject, Subject::Fingerprint(_)) && !reason.starts_with(RETENTION_REASON) {
+            for (case, copy) in self.copies_of(subject, digest).await? {
+                match self
+                    .erase_value(&case, copy, reason, approver, options)
+                    .await
+                {
+                    Err(error) if error.error_code() == Some(ErrorCode::LegalHold) => {
+                        tracing::warn!("a legal hold keeps the copy of the output in {case}");
+                    }
+                    erased => drop(erased?),
+                }
+            }
+        }
+        self.erase_value(subject, digest, reason, approver, options)
+            .await
+    }
+
+    async fn copies_of(
+        &self,
+        result: &Subject,
+        output: [u8; 32],
+    ) -> Result<Vec<(Subject, [u8; 32])>, Error> {
+        if !self.may_search().await? {
+            tracing::warn!(
+                "without the right `read`, the calls' copies of an output are not erased"
+            );
+            return Ok(Vec::new());
+        }
+        outputs::copies(self, result, output).await
+    }
+
+    #[compiled_once]
+    async fn erase_value(
         &self,
         subject: &Subject,
         digest: [u8; 32],
@@ -130,7 +174,13 @@ impl Client {
             let mut calls = Vec::new();
             for value in chunk {
                 let reason = &value.reason;
-                calls.push(self.erase(&value.subject, value.digest, reason, approver, options));
+                calls.push(self.erase_value(
+                    &value.subject,
+                    value.digest,
+                    reason,
+                    approver,
+                    options,
+                ));
             }
             outcomes.extend(join_all(calls).await);
         }

@@ -1,11 +1,12 @@
 //! An output to cache, with its fingerprint fields.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::SemanticMatch;
-use candor_ledger::fingerprint::{FieldError, FingerprintFields, Pattern};
+use candor_ledger::fingerprint::{FieldError, Fingerprint, FingerprintFields, Pattern};
 use candor_records::names;
 use candor_records::privacy::encode_name;
 
@@ -27,6 +28,10 @@ pub struct SetItem {
     pub(crate) is_refresh: bool,
     /// The requests whose revocation keeps it out of the cache, whatever their output was.
     pub(crate) guards: Vec<FingerprintFields>,
+    /// More of those, as the ledger names them.
+    pub(crate) guarding_results: Vec<Fingerprint>,
+    /// The earlier outputs with the same words, whose revocation does that too.
+    pub(crate) same_words: BTreeSet<(Fingerprint, [u8; 32])>,
 }
 
 /// The key under which an output is encrypted.
@@ -34,16 +39,9 @@ pub struct SetItem {
 pub(crate) enum OutputForm {
     /// The tenant key. Equal outputs of different requests are one stored value.
     Shared,
-    OwnKey,
-}
-
-impl OutputForm {
-    pub(crate) fn other(self) -> Self {
-        match self {
-            Self::Shared => Self::OwnKey,
-            Self::OwnKey => Self::Shared,
-        }
-    }
+    /// A key of its own, with the number of its salt. Once retention has erased an output, the same
+    /// one gets the next.
+    OwnKey(u32),
 }
 
 impl SetItem {
@@ -70,6 +68,8 @@ impl SetItem {
             options: SetOptions::default(),
             is_refresh: false,
             guards: Vec::new(),
+            guarding_results: Vec::new(),
+            same_words: BTreeSet::new(),
         })
     }
 
@@ -108,6 +108,16 @@ impl SetItem {
         Ok(self)
     }
 
+    /// Keeps the output out of the cache while one of these results is revoked.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unless_any_revoked(self, guarding_results: Vec<Fingerprint>) -> Self {
+        Self {
+            guarding_results,
+            ..self
+        }
+    }
+
     /// Spells the metadata's names as the ledger stores them. The observed model version is encoded
     /// like the version in the fields, because nodes compare the two.
     pub(crate) fn with_encoded_names(mut self) -> Self {
@@ -131,13 +141,18 @@ impl SetItem {
         let media_type = self.media_type();
         let (media_type, output) = match form {
             OutputForm::Shared => key.seal(&media_type, &self.output)?,
-            OutputForm::OwnKey => {
+            OutputForm::OwnKey(number) => {
                 let mut salt = [0; 32];
                 if fields.pattern() == Pattern::ResultOnly {
                     // Strangers share its fingerprint.
                     fill_random(&mut salt);
                 } else {
-                    salt = key.output_salt(fields.fingerprint(), self.output_hash, &media_type)?;
+                    salt = key.output_salt(
+                        fields.fingerprint(),
+                        self.output_hash,
+                        &media_type,
+                        number,
+                    )?;
                 }
                 key.seal_with_own_key(&salt, &media_type, &self.output)?
             }
@@ -157,6 +172,8 @@ impl SetItem {
             },
             is_refresh: self.is_refresh,
             guards: Vec::new(),
+            guarding_results: Vec::new(),
+            same_words: BTreeSet::new(),
         })
     }
 

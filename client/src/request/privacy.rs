@@ -482,7 +482,7 @@ mod tests {
                 assert_eq!(opened, (media_type.to_owned(), output.clone().into()));
 
                 let digest = sha3_256(&output);
-                let salt = key.output_salt(concealed.fingerprint(), digest, media_type);
+                let salt = key.output_salt(concealed.fingerprint(), digest, media_type, 0);
                 let own = key.seal_with_own_key(&salt.unwrap(), media_type, &output);
                 let (recorded, stored) = own.unwrap();
                 assert_eq!(hex::encode(&stored), value["own_key"]["stored"]);

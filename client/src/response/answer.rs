@@ -19,6 +19,8 @@ pub struct Answer<T> {
     pub fingerprint: Fingerprint,
     /// Where the output came from.
     pub source: AnswerSource,
+    /// Whether the call's record lacks its copy of the output, because that is too large.
+    pub is_left_out: bool,
 }
 
 /// The origin of an [`Answer`].

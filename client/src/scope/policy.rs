@@ -158,6 +158,15 @@ links! {
     OthersUpload          [I    I    I    I    I    I    F    L    I    I    I    I    F    L]
     /// The cached outputs that it has written or got. Ann's answer is cached for an hour.
     Output                [I    I    I    I    I    I    F    F    I    F    F    F    F    F]
+    /// The other cases that got such an output, and keep no copy of it. Bo got Ann's cached answer
+    /// without `keep_answers`.
+    Recipient             [I    I    I    I    I    I    I    L    I    F    I    I    I    L]
+    /// The copies that `get_or_compute` has kept of an output which is named by its fingerprint. You
+    /// erase an answer that has leaked a secret.
+    AnswerCopy            [I    I    I    I    I    I    I    F    I    I    I    I    I    I]
+    /// The same in the records of a gateway's calls, which have it as part of their chats. A gateway
+    /// has served that answer.
+    ChatsCopy             [I    I    I    I    I    I    I    L    I    I    I    I    I    I]
     /// The case that computed an answer which it got from the cache, and did not store. Bo got
     /// Ann's cached answer.
     Source                [I    I    I    I    I    I    F    I    I    I    I    I    F    I]
@@ -238,7 +247,12 @@ impl Link {
     pub(crate) fn is_leaf(self) -> bool {
         matches!(
             self,
-            Self::Copy | Self::LikelyCopy | Self::RestOfTrace | Self::Source | Self::Upload
+            Self::AnswerCopy
+                | Self::Copy
+                | Self::LikelyCopy
+                | Self::RestOfTrace
+                | Self::Source
+                | Self::Upload
         )
     }
 }

@@ -9,6 +9,7 @@ use candor_macros::compiled_once;
 use candor_records::files::linked_by;
 use candor_records::lineage::is_turn;
 use candor_records::schema::field;
+use candor_records::transcript::role;
 use candor_records::view::Record;
 
 use super::candidate::{Candidate, CandidateReason, CandidateReview};
@@ -22,6 +23,7 @@ use super::links::{outputs, people, spans};
 use super::policy::{Link, Rule, Verb};
 use super::start::{Seed, Start};
 use super::{Listed, Member, Scope, inventory_of, records_of, seqs_of, strays};
+use crate::cache::outputs::output_in;
 use crate::client::Client;
 use crate::error::Error;
 use crate::response::trail::AuditTrail;
@@ -38,6 +40,7 @@ const COPIES: [Link; 4] = [
     Link::RestOfTrace,
     Link::SameTrace,
 ];
+const RECIPIENTS: [Link; 3] = [Link::Recipient, Link::AnswerCopy, Link::ChatsCopy];
 const UPLOADS: [Link; 3] = [Link::Upload, Link::SharedUpload, Link::OthersUpload];
 
 /// A traversal in progress.
@@ -55,6 +58,8 @@ pub(crate) struct Walk<'w> {
     taken: BTreeSet<Seq>,
     /// The number of members whose links are followed.
     followed: usize,
+    /// The outputs whose recipients are reached.
+    followed_outputs: BTreeSet<[u8; 32]>,
     /// The steps by which the members refer to files.
     file_links: Vec<Entry>,
 }
@@ -81,6 +86,7 @@ impl<'w> Walk<'w> {
             trails: BTreeMap::new(),
             taken: BTreeSet::new(),
             followed: 0,
+            followed_outputs: BTreeSet::new(),
             file_links: Vec::new(),
         }
     }
@@ -173,9 +179,58 @@ impl<'w> Walk<'w> {
                 self.settle_candidates().await?;
             }
             if self.followed == self.scope.members.len() {
-                return Ok(());
+                return Box::pin(self.follow_recipients()).await;
             }
         }
+    }
+
+    /// Reaches the other calls that got the covered outputs. Their own links lead no further.
+    async fn follow_recipients(&mut self) -> Result<(), Error> {
+        if !self.verb().heeds(&RECIPIENTS) {
+            return Ok(());
+        }
+
+        let of_members = self.scope.members.iter().flat_map(|member| &member.outputs);
+        let entries = of_members.chain(&self.scope.outputs);
+        let covered: BTreeSet<_> = entries
+            .filter_map(|entry| Some((entry.subject.clone(), output_in(entry)?)))
+            .collect();
+
+        for (result, output) in covered {
+            if !self.followed_outputs.insert(output) {
+                continue;
+            }
+            let is_target = self
+                .scope
+                .cases()
+                .any(|member| member.trail.subject == result);
+            let trail = self.trail(&result).await?;
+            let uses = trail
+                .entries
+                .iter()
+                .filter(|event| output_in(&event.entry) == Some(output));
+            if !is_target && (uses.count() < 2 || inventory_of(&trail).is_erased(&output)) {
+                continue;
+            }
+
+            for (link, call) in outputs::recipients(self.client, &trail, output).await? {
+                if link == Link::Recipient && !self.taken.contains(&call.seq) {
+                    self.list(&call.subject, link, None);
+                } else if link != Link::Recipient && is_target {
+                    let case = self.trail(&call.subject).await?;
+                    let mut records = Vec::from_iter(Record::of(&call));
+                    let inventory = inventory_of(&case);
+                    records.retain(|call| {
+                        inventory
+                            .readable(*call)
+                            .iter()
+                            .any(|name| *name == role::ANSWER)
+                    });
+                    self.reach(&case, link, &records, None);
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn take_seed(&mut self, seed: Seed) -> Result<(), Error> {

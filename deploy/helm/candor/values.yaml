@@ -118,10 +118,11 @@ policy: ""
 tenant: ""
 # The custom record fields that are permanent. All others are erasable.
 permanentFields: []
-# The settings `output_keys`, `keep_person_ids` and `join_chats` of client.toml. `candor ops init`
-# turns them on.
+# The settings `output_keys`, `keep_person_ids`, `keep_answers` and `join_chats` of client.toml.
+# `candor ops init` turns them on.
 outputKeys: false
 keepPersonIds: false
+keepAnswers: false
 joinChats: false
 
 gateway:

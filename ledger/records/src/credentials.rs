@@ -1,5 +1,4 @@
-//! Finds the credentials that providers take in the body of a request, such as the token of a remote
-//! MCP server. Unstable.
+//! Finds credentials in JSON, for the SDK's warnings, for exports and for the gateway. Unstable.
 //!
 //! It reads bytes, not a parsed value, so that everything else is stored as it was sent. That also
 //! covers streams, lines of JSON, and a body that was cut off.
@@ -10,7 +9,7 @@ use std::ops::Range;
 use candor_ledger::contents::Contents;
 use candor_ledger::entry::Entry;
 use candor_ledger::evidence::EvidenceFile;
-use memchr::memchr3;
+use memchr::{memchr3, memmem};
 
 /// Takes the place of a credential.
 pub const PLACEHOLDER: &str = "[credential removed]";
@@ -50,12 +49,62 @@ const PATHS: &[&[&str]] = &[
     &["$", "client_secret", "value"],
 ];
 
+/// The endings of the names of members that hold a credential, in snake case.
+const NAMES: [&str; 17] = [
+    "access_key",
+    "access_token",
+    "api_key",
+    "api_token",
+    "apikey",
+    "auth_token",
+    "bearer_token",
+    "passphrase",
+    "passwd",
+    "password",
+    "private_key",
+    "pwd",
+    "refresh_token",
+    "secret",
+    "secret_key",
+    "session_token",
+    "subscription_key",
+];
+
+/// Those of members that may hold one if it is long enough, but also a prior authorization's number.
+const VAGUE_NAMES: [&str; 7] = [
+    "auth",
+    "authorization",
+    "cookie",
+    "credential",
+    "credentials",
+    "jwt",
+    "token",
+];
+
+const TOKEN_LEN_MIN: usize = 12;
+
+/// How sure it is that a value is a credential.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Certainty {
+    /// It is worth a warning.
+    Possible,
+    /// Its name or its form says so. A person's report leaves it out.
+    Likely,
+    /// A provider takes it for one. A gateway does not store it.
+    Certain,
+}
+
 /// No path is this deep, and a body of nothing but braces must not fill the memory.
 const DEPTH_MAX: usize = 256;
 
-/// Returns the bytes with [`PLACEHOLDER`] in place of each credential.
+/// Returns the bytes with [`PLACEHOLDER`] in place of each certain credential.
 pub fn mask(bytes: &[u8]) -> Cow<'_, [u8]> {
-    let places = find(bytes);
+    mask_from(bytes, Certainty::Certain)
+}
+
+/// The same for each that is at least this sure.
+pub fn mask_from(bytes: &[u8], least: Certainty) -> Cow<'_, [u8]> {
+    let places = find(bytes, least);
     if places.is_empty() {
         return Cow::Borrowed(bytes);
     }
@@ -72,18 +121,101 @@ pub fn mask(bytes: &[u8]) -> Cow<'_, [u8]> {
 }
 
 pub fn are_in(bytes: &[u8]) -> bool {
-    !find(bytes).is_empty()
+    are_in_from(bytes, Certainty::Certain)
+}
+
+pub fn are_in_from(bytes: &[u8], least: Certainty) -> bool {
+    !find(bytes, least).is_empty()
 }
 
 /// Returns the warning for whoever exports these contents, if one has a credential.
 pub fn warning(contents: &Contents) -> Option<String> {
     let (seq, ..) = contents
         .iter()
-        .find(|(.., content)| are_in(&content.to_bytes()))?;
+        .find(|(.., content)| are_in_from(&content.to_bytes(), Certainty::Possible))?;
     Some(format!(
-        "the contents of entry {seq} have a credential, such as an MCP server's token, which whoever \
-         gets this file can read: replace that credential before you send it"
+        "the contents of entry {seq} have a credential, such as a password or an MCP server's token, which \
+         whoever gets this file can read: replace that credential before you send it"
     ))
+}
+
+/// The same for a person's report, which has no certain ones.
+pub fn warning_for_person(contents: &Contents) -> Option<String> {
+    let (seq, ..) = contents
+        .iter()
+        .find(|(.., content)| are_in_from(&mask(&content.to_bytes()), Certainty::Possible))?;
+    Some(format!(
+        "the contents of entry {seq} seem to have a credential. Passwords and keys are left out of a \
+         decision's input and output, but not out of a conversation: read that entry before you send the report"
+    ))
+}
+
+/// Returns how sure it is that a member has a credential, with words for it that are safe to log.
+pub fn in_member(name: &[u8], value: &[u8]) -> Option<(Certainty, &'static str)> {
+    let is_placeholder = value.iter().all(|byte| *byte == b'*')
+        || value == PLACEHOLDER.as_bytes()
+        || (value.starts_with(b"<") && value.ends_with(b">"));
+    if is_placeholder {
+        return None;
+    }
+
+    let ending = |endings: &[&'static str]| {
+        endings
+            .iter()
+            .copied()
+            .find(|known| ends_with_words(name, known))
+    };
+    if let Some(known) = ending(&NAMES) {
+        return Some((Certainty::Likely, known));
+    }
+    let hint = ending(&VAGUE_NAMES);
+    if has_form_of_credential(value) {
+        return Some((Certainty::Likely, hint.unwrap_or_default()));
+    }
+    if value.len() < TOKEN_LEN_MIN {
+        return None;
+    }
+    Some((Certainty::Possible, hint?))
+}
+
+/// Whether a name ends in these words, in any of the usual spellings: `db_password`, `X-Api-Key`.
+fn ends_with_words(name: &[u8], words: &str) -> bool {
+    let is_separator = |byte: &u8| matches!(byte, b'_' | b'-' | b' ');
+    let mut rest = name;
+    for letter in words.bytes().rev() {
+        match rest {
+            [before @ .., last] if last.eq_ignore_ascii_case(&letter) => rest = before,
+            [before @ .., last] if letter == b'_' && is_separator(last) => rest = before,
+            _ if letter == b'_' => {}
+            _ => return false,
+        }
+    }
+
+    let is_capital = name.get(rest.len()).is_some_and(u8::is_ascii_uppercase);
+    rest.last()
+        .is_none_or(|last| is_separator(last) || (is_capital && last.is_ascii_lowercase()))
+}
+
+fn has_form_of_credential(value: &[u8]) -> bool {
+    let is_token = |prefix: &[u8], len_min| {
+        let token = value.strip_prefix(prefix).unwrap_or_default();
+        token.len() >= len_min && !token.iter().any(u8::is_ascii_whitespace)
+    };
+    let is_private_key =
+        value.starts_with(b"-----BEGIN ") && memmem::find(value, b"PRIVATE KEY").is_some();
+    is_token(b"Bearer ", 8)
+        || is_token(b"sk-", TOKEN_LEN_MIN)
+        || is_private_key
+        || is_address_with_password(value)
+}
+
+fn is_address_with_password(value: &[u8]) -> bool {
+    let is_in_scheme = |byte: &&u8| byte.is_ascii_alphanumeric() || b"+_".contains(byte);
+    let (scheme, rest) = value.split_at(value.iter().take_while(is_in_scheme).count());
+    let rest = rest.strip_prefix(b"://").unwrap_or_default();
+    let end = rest.iter().position(|byte| b"/@ ".contains(byte));
+    let (user, server) = rest.split_at(end.unwrap_or_default());
+    !scheme.is_empty() && server.starts_with(b"@") && user.contains(&b':') && !user.ends_with(b":")
 }
 
 /// Like [`warning`], for the contents that evidence carries.
@@ -99,7 +231,7 @@ pub fn warning_for_evidence(file: &EvidenceFile) -> Option<String> {
 }
 
 /// Returns the places of the credentials, in order and without their quotation marks.
-fn find(bytes: &[u8]) -> Vec<Range<usize>> {
+fn find(bytes: &[u8], least: Certainty) -> Vec<Range<usize>> {
     let mut places = Vec::new();
     // The member that is being read, for each open object.
     let mut path: Vec<&[u8]> = vec![b"$"];
@@ -124,8 +256,7 @@ fn find(bytes: &[u8]) -> Vec<Range<usize>> {
 
                 if let (true, [_, .., name]) = (is_name, path.as_mut_slice()) {
                     *name = text;
-                } else if !text.is_empty() && text != PLACEHOLDER.as_bytes() && is_credential(&path)
-                {
+                } else if is_credential(&path, text, least) {
                     places.push(place);
                 }
             }
@@ -150,7 +281,22 @@ fn end_of_string(bytes: &[u8], mut at: usize) -> usize {
     bytes.len()
 }
 
-fn is_credential(path: &[&[u8]]) -> bool {
+fn is_credential(path: &[&[u8]], text: &[u8], least: Certainty) -> bool {
+    if text.is_empty() || text == PLACEHOLDER.as_bytes() {
+        return false;
+    }
+    if is_providers_path(path) {
+        return true;
+    }
+
+    // A model's own tokens are listed with their probabilities.
+    let is_listed_token = || path.iter().any(|name| name.starts_with(b"logprobs"));
+    least < Certainty::Certain
+        && matches!(path, [_, .., name] if in_member(name, text).is_some_and(|(certainty, _)| certainty >= least))
+        && !is_listed_token()
+}
+
+fn is_providers_path(path: &[&[u8]]) -> bool {
     PATHS.iter().any(|known| {
         let mut pairs = known.iter().rev().zip(path.iter().rev());
         known.len() <= path.len()
@@ -192,5 +338,27 @@ mod tests {
             );
             assert!(!are_in(&masked));
         }
+    }
+
+    #[test]
+    fn a_program_s_own_credentials_are_told_from_its_data() {
+        let body = r#"{"dbPassword":"SECRET","a":{"X-Api-Key":"SECRET","ACCESS_TOKEN":"SECRET"},"secretary":"Ann",
+            "password":"***","max_token":"7","url":"https://example.org/a:b@c","prior_authorization":"PA-2026-000113"}"#;
+        let masked = mask_from(body.as_bytes(), Certainty::Likely);
+        assert_eq!(
+            String::from_utf8_lossy(&masked),
+            body.replace("SECRET", PLACEHOLDER)
+        );
+        assert!(are_in_from(&masked, Certainty::Possible));
+        assert!(!are_in(body.as_bytes()));
+
+        assert!(are_in_from(
+            br#"{"dsn":"postgres://app:hunter2@db/x"}"#,
+            Certainty::Likely
+        ));
+        assert!(!are_in_from(
+            br#"{"logprobs":{"content":[{"token":"internationally"}]}}"#,
+            Certainty::Possible
+        ));
     }
 }

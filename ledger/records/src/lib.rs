@@ -54,6 +54,8 @@ pub mod quotes;
 mod reference;
 #[doc(hidden)]
 pub mod repeats;
+#[doc(hidden)]
+pub mod response_words;
 pub mod retraction;
 pub mod review;
 pub mod schema;

@@ -133,6 +133,7 @@ pub struct PrivacyPolicy {
     keeps_person_ids: bool,
     keeps_digests: bool,
     joins_chats: bool,
+    keeps_answers: bool,
 }
 
 impl PrivacyPolicy {
@@ -164,6 +165,18 @@ impl PrivacyPolicy {
     /// Returns what [`with_person_ids`](Self::with_person_ids) has set.
     pub fn keeps_person_ids(&self) -> bool {
         self.keeps_person_ids
+    }
+
+    /// Sets whether the record of a call through the cache keeps its answer, as an erasable content.
+    #[must_use]
+    pub fn with_answers(mut self, are_kept: bool) -> Self {
+        self.keeps_answers = are_kept;
+        self
+    }
+
+    /// Returns what [`with_answers`](Self::with_answers) has set.
+    pub fn keeps_answers(&self) -> bool {
+        self.keeps_answers
     }
 
     /// Sets whether a caller's own digest, which the entry has only in keyed form, is also kept
@@ -341,7 +354,12 @@ fn is_bookkeeping(name: &str, value: &Value) -> bool {
         field::CANDOR_SCHEMA,
         field::CANDOR_UNRETURNED,
     ];
-    let texts = [field::CANDOR_RULE, field::CANDOR_RUN];
+    let texts = [
+        field::CANDOR_RULE,
+        field::CANDOR_RUN,
+        field::CANDOR_UNCACHED,
+        field::CANDOR_WORDS_ID,
+    ];
     let entries = [field::CANDOR_SEEN, field::CANDOR_STRAY];
     let lists = [
         field::CANDOR_ERASABLE,

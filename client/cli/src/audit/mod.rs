@@ -77,7 +77,7 @@ pub(crate) struct AuditlogArgs {
     /// Subject to show: a fingerprint or a prefix of at least 8 hex digits,
     /// `model:<name>/<version>`, `decision:<id>` or `ledger`.
     ///
-    /// For a decision, the results cached for it are shown too. To prove that there are no others,
+    /// For a decision, the results cached for it or served to it are shown too. To prove that there are no others,
     /// use `candor record find --decision ID --evidence FILE`.
     subject: String,
     /// Show full hashes, microsecond timestamps and sequence numbers.

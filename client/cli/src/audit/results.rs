@@ -7,13 +7,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use candor_client::internal::output_of;
 use candor_client::{
-    Client, Error, ErrorCode, IndexOptions, IndexQuery, RangeItem, Search, VerifiedCheckpoint,
+    AuditTrail, Client, Error, ErrorCode, IndexOptions, IndexQuery, RangeItem, Search,
+    VerifiedCheckpoint,
 };
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::RULES_V2;
+use candor_records::schema::field;
+use candor_records::view::Record;
 
 use crate::common::output;
 use crate::common::session::Connection;
@@ -65,6 +69,26 @@ impl CachedResults {
             subjects,
             is_partial: !is_covered,
         })
+    }
+
+    /// Adds the results from which the calls of a case were served.
+    pub(super) async fn add_served(
+        &mut self,
+        client: &Client,
+        case: &AuditTrail,
+    ) -> anyhow::Result<()> {
+        let calls = case
+            .entries
+            .iter()
+            .filter_map(|event| Record::of(&event.entry));
+        for call in calls.filter(|call| call.has(field::READ_SEQ)) {
+            if let Some((fingerprint, Some(_))) = output_of(client, call.entry).await?
+                && !self.subjects.contains(&Subject::Fingerprint(fingerprint))
+            {
+                self.subjects.push(Subject::Fingerprint(fingerprint));
+            }
+        }
+        Ok(())
     }
 
     /// States how far the list can be relied on.

@@ -57,7 +57,10 @@ impl Timeline {
             Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => None,
             own => Some(own?),
         };
-        let cached = CachedResults::find(client, connection, id).await?;
+        let mut cached = CachedResults::find(client, connection, id).await?;
+        if let Some(own) = &own {
+            cached.add_served(client, &own.trail).await?;
+        }
         if own.is_none() && cached.subjects.is_empty() {
             let tenant = client.tenant();
             let caveat = cached.caveat();

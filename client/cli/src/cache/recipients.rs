@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use anyhow::Context as _;
+use candor_client::internal::{recipient_rows, recipients_of};
 use candor_client::{Delivery, PersonIds};
+use candor_ledger::fingerprint::Fingerprint;
 use candor_records::file::spreadsheet;
 use candor_records::timeline::seconds;
 use clap::Args;
@@ -17,15 +20,18 @@ use crate::common::session::{self, Connection};
 /// List every call that received a cached answer, and the person it was for.
 ///
 /// That includes the call that computed it, all its versions, the streamed and the plain form of
-/// the request, and the prompts that have the same answer in the semantic cache. Reading the
-/// persons' IDs is recorded in the ledger.
+/// the request, and the prompts that have the same answer in the semantic cache. Each output is
+/// counted by itself, and so are the calls that got a fresh answer. Reading the persons' IDs is recorded in the ledger.
 #[derive(Args)]
 #[command(after_help = "\
 Example:
-  candor cache recipients 3f9a1c07 --out recipients.csv")]
+  candor cache recipients 3f9a1c07 --of-version 1 --out recipients.csv")]
 pub(crate) struct Arguments {
     /// Fingerprint of the result, or a prefix of at least 8 hex digits.
     fingerprint: String,
+    /// List only those who got the output with this version.
+    #[arg(long, value_name = "N")]
+    of_version: Option<u64>,
     /// Write the list to this CSV file, for a spreadsheet or a mail merge.
     #[arg(long, short = 'o', value_name = "FILE")]
     out: Option<PathBuf>,
@@ -34,15 +40,26 @@ pub(crate) struct Arguments {
 }
 
 pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
-    let (fingerprint, deliveries) = session::block_on(async {
+    let (fingerprint, mut deliveries) = session::block_on(async {
         let client = args.connection.client()?;
         let fingerprint = session::fingerprint(&client, &args.fingerprint).await?;
         Ok((fingerprint, client.recipients(fingerprint).await?))
     })?;
 
+    if let Some(version) = args.of_version {
+        let is_wanted = |delivery: &&Delivery| {
+            delivery.fingerprint == fingerprint && delivery.version == Some(version)
+        };
+        let wanted = deliveries
+            .iter()
+            .find(is_wanted)
+            .and_then(|delivery| delivery.output_hash);
+        let wanted = wanted.with_context(|| format!("the result has no version {version}"))?;
+        deliveries = recipients_of(&deliveries, fingerprint, wanted);
+    }
     if let Some(path) = &args.out {
-        let rows = deliveries.iter().map(Delivery::to_row);
-        write_file(path, &spreadsheet::write(Delivery::COLUMNS, rows))?;
+        let (heading, rows) = recipient_rows(&deliveries);
+        write_file(path, &spreadsheet::write(heading, rows))?;
     }
 
     let fields = json!({
@@ -52,7 +69,9 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     });
     output.print(fields, || {
         let mut text = Lines::default();
-        text.push(headline(&deliveries));
+        for line in headlines(&deliveries, fingerprint) {
+            text.push(line);
+        }
         match &args.out {
             Some(path) => text.push(format_args!("wrote {}", path.display())),
             None => text.push(list(&deliveries)),
@@ -61,7 +80,57 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     })
 }
 
-fn headline(deliveries: &[Delivery]) -> String {
+/// Returns a line for each output, and one for the calls that got none of them.
+fn headlines(all: &[Delivery], fingerprint: Fingerprint) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    let mut firsts: Vec<_> = all
+        .iter()
+        .filter(|delivery| delivery.fingerprint == fingerprint)
+        .collect();
+    firsts.retain(|delivery| {
+        delivery
+            .output_hash
+            .is_some_and(|output| seen.insert(output))
+    });
+
+    let mut lines = Vec::new();
+    let mut counted = BTreeSet::new();
+    for first in &firsts {
+        let recipients = recipients_of(all, fingerprint, first.output_hash.unwrap_or_default());
+        let state = if first.is_revoked {
+            ", which is revoked"
+        } else {
+            ""
+        };
+        let what = match firsts.len() {
+            1 => "received this answer".to_owned(),
+            _ => format!(
+                "received version {}{state}",
+                first.version.unwrap_or_default()
+            ),
+        };
+        lines.push(headline(&recipients, &what));
+        counted.extend(recipients.iter().map(|delivery| delivery.entry));
+    }
+
+    let rest = all
+        .iter()
+        .filter(|delivery| !counted.contains(&delivery.entry))
+        .cloned();
+    let (fresh, others): (Vec<_>, Vec<_>) =
+        rest.partition(|delivery| delivery.output_hash.is_none());
+    for (group, what) in [
+        (others, "received another output of a related request"),
+        (fresh, "got a fresh answer, which was not cached"),
+    ] {
+        if !group.is_empty() {
+            lines.push(headline(&group, what));
+        }
+    }
+    lines
+}
+
+fn headline(deliveries: &[Delivery], what: &str) -> String {
     let mut persons = BTreeSet::new();
     let mut unknown = 0;
     for delivery in deliveries {
@@ -78,9 +147,9 @@ fn headline(deliveries: &[Delivery]) -> String {
     let calls = count(deliveries.len(), "call");
     let persons = count(persons.len(), "known person");
     match unknown {
-        0 => format!("{calls} received this answer, for {persons}"),
+        0 => format!("{calls} {what}, for {persons}"),
         _ => format!(
-            "{calls} received this answer, for {persons}; for {}, the person is unknown",
+            "{calls} {what}, for {persons}; for {}, the person is unknown",
             count(unknown, "call")
         ),
     }

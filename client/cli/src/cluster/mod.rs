@@ -34,7 +34,7 @@ const AFTER_UPGRADE: &str = "\
 To prove and erase each cached output by itself, first update every client and gateway, and then
 set `output_keys = true` in their client.toml. `keep_person_ids = true` lets
 `candor cache recipients` name people. With `join_chats = true`, a review under a session's ID
-counts in that chat's verdict.";
+counts in that chat's verdict. With `keep_answers = true`, a call through the cache keeps its answer.";
 
 #[derive(Args)]
 pub(crate) struct Arguments {

@@ -67,6 +67,7 @@ impl ClientDirectory {
                 "output_keys",
                 "keep_person_ids",
                 "keep_digests",
+                "keep_answers",
                 "join_chats",
             ],
         );

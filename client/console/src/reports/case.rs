@@ -9,6 +9,9 @@ use candor_ledger::contents::DisclosedRecord;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_records::credentials;
+use candor_records::schema::{RecordKind, field};
+use candor_records::transcript::role;
+use candor_records::view::Record;
 use candor_report::contents::{Hidden, StatedTexts, withhold_from_person};
 use candor_report::{evidence_file_name, later_change_warning};
 
@@ -40,6 +43,8 @@ pub(super) struct CaseDetails {
     pub(super) warnings: Vec<String>,
     /// Tells the sender that the contents have a credential.
     pub(super) credential: Option<String>,
+    /// The calls that have their answer only in the cache.
+    pub(super) without_answer: Vec<Seq>,
 }
 
 /// Fetches one case, and writes its evidence file if requested.
@@ -87,8 +92,22 @@ pub(super) async fn fetch(
     if wanted.contents {
         entries.retain(|entry| entry.seq <= wanted.last && shown.contains(&entry.seq));
         details.add_contents(client, args, &trail, &entries).await?;
+        details.without_answer = calls_without_answer(&entries);
     }
     Ok(details)
+}
+
+fn calls_without_answer(entries: &[&Entry]) -> Vec<Seq> {
+    let lacks_answer = |call: &Record<'_>| {
+        call.is_a(RecordKind::Inference)
+            && call.has(field::FINGERPRINT)
+            && !call.body.content.contains_key(role::ANSWER)
+    };
+    let records = entries.iter().filter_map(|entry| Record::of(entry));
+    records
+        .filter(lacks_answer)
+        .map(|call| call.entry.seq)
+        .collect()
 }
 
 impl CaseDetails {
@@ -118,6 +137,8 @@ impl CaseDetails {
                 || withhold_from_person(&mut self.records, &exported.opened, shown, hidden);
             self.stated =
                 tokio::task::block_in_place(choose).map_err(|finding| anyhow!("{finding}"))?;
+            self.credential =
+                tokio::task::block_in_place(|| credentials::warning_for_person(&exported.opened));
         } else {
             self.credential =
                 tokio::task::block_in_place(|| credentials::warning(&exported.opened));

@@ -673,6 +673,7 @@ impl ReportArgs {
         }
 
         let mut explained = BTreeSet::new();
+        let mut without_answer = Vec::new();
         let mut contents_len = 0;
         let mut cases = futures::stream::iter(fetches).buffered(CONCURRENT_FETCHES);
         while let Some(details) = cases.try_next().await? {
@@ -685,8 +686,14 @@ impl ReportArgs {
             explained.extend(details.explained);
             warnings.splice(..0, details.credential);
             warnings.extend(details.warnings);
+            without_answer.extend(details.without_answer);
             bundle.add_contents(details.records, details.stated);
             bundle.unverified.attachments.extend(details.attachment);
+        }
+
+        if let Some(remark) = remarks::lacking_answers(&without_answer) {
+            warnings.push(remark.text.clone());
+            bundle.unverified.remarks.push(remark);
         }
         Ok(explained)
     }

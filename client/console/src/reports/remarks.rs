@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use candor_ledger::entry::Model;
+use candor_ledger::ids::Seq;
 use candor_records::findings::{Kind, Step};
 use candor_records::names;
 use candor_records::timeline::seconds;
@@ -152,6 +153,19 @@ pub(super) async fn strays(
         remarks.push(on_finding(&facts, closing.as_ref()));
     }
     Ok(remarks)
+}
+
+/// Says that the report lacks the answers of these calls.
+pub(super) fn lacking_answers(calls: &[Seq]) -> Option<Remark> {
+    let first = calls.first()?;
+    let which = match calls.len() {
+        1 => format!("the answer of the call in entry {first}"),
+        count => format!("the answers of {count} calls, the first of them in entry {first}"),
+    };
+    let text = format!(
+        "The report lacks {which}. Such a call kept no copy of its answer, which only the cache may have."
+    );
+    Some(Remark::new(Topic::Omission, String::new(), text, None))
 }
 
 /// Returns the findings on missing records, of the sources that recorded a period's cases.

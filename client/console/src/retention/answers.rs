@@ -1,18 +1,24 @@
 //! Finds the cached answers that are due, because the calls that they belong to are.
 //!
 //! It starts from the writes, since a call may have no contents, or have lost them in an earlier run.
+//! An answer then waits for every [recipient](recipients) that keeps no copy of it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use candor_client::ValueToErase;
+use candor_client::internal::output_in;
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::expiry::RETENTION_REASON;
 use candor_ledger::owned::stored_values;
 use candor_ledger::time::Micros;
 use candor_records::inventory::Inventory;
+use candor_records::transcript::role;
+use candor_records::view::Record;
 use datafusion::arrow::array::{ArrayRef, RecordBatch, UInt64Array};
 use tokio::task::block_in_place;
+
+mod recipients;
 
 use super::{DAY_MICROS, Rules, periods};
 use crate::replica::Snapshot;
@@ -40,12 +46,14 @@ pub(super) struct DueAnswers<'d> {
     pending: VecDeque<Arc<Segment>>,
 }
 
-/// The unerased answers of one segment.
-struct Page {
-    /// Each write, with the record that owns it in each of its cases.
-    writes: Vec<(Entry, Vec<u64>)>,
-    /// A condition that holds for all entries of those cases.
-    cases: String,
+/// The end of a period, and the name of its rule.
+type Period = (u64, String);
+
+/// A record whose period decides about an answer.
+struct Owner {
+    seq: u64,
+    case: String,
+    has_copy: bool,
 }
 
 impl<'d> DueAnswers<'d> {
@@ -86,30 +94,42 @@ impl<'d> DueAnswers<'d> {
             return Ok(None);
         };
 
-        let page = block_in_place(|| Page::read(snapshot, &part))?;
-        let periods = self.periods(&page).await?;
-        let mut due = BTreeMap::new();
+        let writes = block_in_place(|| with_owners(snapshot, unerased_writes(snapshot, &part)?))?;
+        let periods = self
+            .periods(writes.iter().flat_map(|(_, owners)| owners))
+            .await?;
         let mut earliest = u64::MAX;
-        for (write, owners) in &page.writes {
+        let mut ended = Vec::new();
+        for (write, owners) in &writes {
             earliest = earliest.min(self.by.0 + RECHECK_MICROS);
-            let ends: Option<Vec<_>> = owners.iter().map(|owner| periods.get(owner)).collect();
-            let Some((until, rule)) = ends.and_then(|ends| ends.into_iter().max()) else {
-                continue;
-            };
+            match last_period(owners, &periods) {
+                Some((until, rule)) if *until <= self.by.0 => ended.push((write, *until, rule)),
+                Some((until, _)) => earliest = earliest.min(*until),
+                None => {}
+            }
+        }
 
-            earliest = earliest.min(*until);
-            if *until <= self.by.0 {
-                for digest in stored_values(write) {
-                    let reason = format!("{RETENTION_REASON}{rule}");
-                    due.insert(
-                        digest,
-                        ValueToErase {
-                            subject: write.subject.clone(),
-                            digest,
-                            reason,
-                        },
-                    );
-                }
+        let ended_writes: Vec<_> = ended.iter().map(|(write, ..)| *write).collect();
+        let waiting = block_in_place(|| recipients::without_copy(snapshot, &ended_writes))?;
+        let their_periods = self.periods(waiting.values().flatten()).await?;
+        let mut due = BTreeMap::new();
+        for (write, mut until, rule) in ended {
+            if let Some(recipients) = output_in(write).and_then(|output| waiting.get(&output)) {
+                let last = last_period(recipients, &their_periods);
+                until = until.max(last.map_or(u64::MAX, |(until, _)| *until));
+            }
+
+            earliest = earliest.min(until);
+            if until > self.by.0 {
+                continue;
+            }
+            for digest in stored_values(write) {
+                let value = ValueToErase {
+                    subject: write.subject.clone(),
+                    digest,
+                    reason: format!("{RETENTION_REASON}{rule}"),
+                };
+                due.insert(digest, value);
             }
         }
 
@@ -120,25 +140,37 @@ impl<'d> DueAnswers<'d> {
         Ok(Some(due.into_values().collect()))
     }
 
-    /// Returns the end of the period, and its rule, for each owner that a rule matches.
-    async fn periods(&self, page: &Page) -> anyhow::Result<HashMap<u64, (u64, String)>> {
+    /// Returns the period of each owner that a rule matches.
+    async fn periods(
+        &self,
+        owners: impl Iterator<Item = &Owner>,
+    ) -> anyhow::Result<HashMap<u64, Period>> {
         let mut periods = HashMap::new();
-        let owners = page.writes.iter().flat_map(|(_, owners)| owners).copied();
-        let column: ArrayRef = Arc::new(UInt64Array::from_iter_values(owners));
-        if column.is_empty() {
+        let (seqs, subjects): (Vec<_>, BTreeSet<_>) =
+            owners.map(|owner| (owner.seq, owner.case.as_str())).unzip();
+        if seqs.is_empty() {
             return Ok(periods);
         }
+
+        let filter = Filter::from_values(subjects);
+        let parts = block_in_place(|| {
+            self.tables
+                .snapshot
+                .parts_with(KeyColumn::Subject, &filter, u64::MAX)
+        })?;
+        let cases = seq_condition(parts.iter().map(|part| part.seqs.clone()));
+        let column: ArrayRef = Arc::new(UInt64Array::from(seqs));
         self.tables
             .replace(TABLE, RecordBatch::try_from_iter([("seq", column)])?)?;
 
-        let records = format!("{} AND seq IN (SELECT seq FROM {TABLE})", page.cases);
+        let records = format!("{cases} AND seq IN (SELECT seq FROM {TABLE})");
         let sql = format!(
             "SELECT seq, rule, CAST(date_part('epoch', until) * 1000000 AS BIGINT) AS micros FROM ({}) AS r",
             periods::sql(
                 &self.rules.rule,
                 &self.rules.earlier,
                 &records,
-                &page.cases,
+                &cases,
                 &self.rules.strays
             )?
         );
@@ -153,34 +185,50 @@ impl<'d> DueAnswers<'d> {
     }
 }
 
-impl Page {
-    fn read(snapshot: &Snapshot, part: &Segment) -> anyhow::Result<Self> {
-        let mut by_id = BTreeMap::<_, Vec<_>>::new();
-        for write in unerased_writes(snapshot, part)? {
-            if let Body::Write(body) = &write.body
-                && let Some(id) = body.told.decision.clone()
-            {
-                by_id.entry(id).or_default().push((write, Vec::new()));
+impl Owner {
+    fn of(record: Record<'_>) -> Self {
+        Self {
+            seq: record.entry.seq.0,
+            case: record.entry.subject.to_string(),
+            has_copy: record.body.content.contains_key(role::ANSWER),
+        }
+    }
+}
+
+/// Returns the period that ends last, unless no rule matches one of the owners, or there is none.
+fn last_period<'p>(owners: &[Owner], periods: &'p HashMap<u64, Period>) -> Option<&'p Period> {
+    let ends: Option<Vec<_>> = owners.iter().map(|owner| periods.get(&owner.seq)).collect();
+    ends?.into_iter().max()
+}
+
+/// Returns each write that names a case, with the record that owns it in each of its cases.
+fn with_owners(
+    snapshot: &Snapshot,
+    writes: Vec<Entry>,
+) -> anyhow::Result<Vec<(Entry, Vec<Owner>)>> {
+    let mut by_id = BTreeMap::<_, Vec<_>>::new();
+    for write in writes {
+        if let Body::Write(body) = &write.body
+            && let Some(id) = body.told.decision.clone()
+        {
+            by_id.entry(id).or_default().push((write, Vec::new()));
+        }
+    }
+
+    let subjects = possible_cases(snapshot, &by_id.keys().map(String::as_str).collect())?;
+    each_subject(snapshot, subjects, |entries| {
+        let inventory = Inventory::new(entries);
+        let records: HashMap<_, _> = entries.iter().map(|entry| (entry.seq, entry)).collect();
+        for id in inventory.cache_ids() {
+            for (write, owners) in by_id.get_mut(id).into_iter().flatten() {
+                let owner = inventory
+                    .owner(write)
+                    .and_then(|seq| Record::of(records.get(&seq)?));
+                owners.extend(owner.map(Owner::of));
             }
         }
-
-        let subjects = possible_cases(snapshot, &by_id.keys().map(String::as_str).collect())?;
-        let filter = Filter::from_values(subjects.iter().map(String::as_str));
-        let parts = snapshot.parts_with(KeyColumn::Subject, &filter, u64::MAX)?;
-        each_subject(snapshot, subjects, |entries| {
-            let inventory = Inventory::new(entries);
-            for id in inventory.cache_ids() {
-                for (write, owners) in by_id.get_mut(id).into_iter().flatten() {
-                    owners.extend(inventory.owner(write).map(|seq| seq.0));
-                }
-            }
-        })?;
-
-        Ok(Self {
-            writes: by_id.into_values().flatten().collect(),
-            cases: seq_condition(parts.iter().map(|part| part.seqs.clone())),
-        })
-    }
+    })?;
+    Ok(by_id.into_values().flatten().collect())
 }
 
 /// Returns a segment's writes that name a case, and whose outputs are not erased.

@@ -19,8 +19,8 @@ macro_rules! saved_queries {
 }
 
 /// The saved queries, in listing order.
-pub(crate) const ALL: [SavedQuery; 24] = saved_queries! {
-    "cases" "person" "model-decisions" "model-uses" "anomalies" "calls-by-hour" "latency" "cache" "savings" "completeness" "without-approval"
+pub(crate) const ALL: [SavedQuery; 25] = saved_queries! {
+    "cases" "person" "model-decisions" "model-uses" "anomalies" "calls-by-hour" "latency" "cache" "savings" "not-cached" "completeness" "without-approval"
     "without-policy" "waiting-for-review" "overrides" "approval-rates" "model-changes" "holds" "erased" "retractions" "counts" "drill"
     "semantic-savings" "semantic-checks" "semantic-blocks"
 };

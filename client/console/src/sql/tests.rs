@@ -66,7 +66,7 @@ fn add_cases(ledger: &Ledger) {
 fn add_calls(ledger: &Ledger) {
     let tokens = json!({"input": 1000, "output": 100});
     let calls = json!([
-        {"source_seq": 1, "latency_ms": 10, "served_from": "fresh", "status": "ok"},
+        {"source_seq": 1, "latency_ms": 10, "served_from": "fresh", "status": "ok", "candor_uncached": "revoked"},
         {"source_seq": 2, "latency_ms": 30, "served_from": "exact", "tokens_saved": {"input": 3000}},
         {"source_seq": 5, "latency_ms": 20, "status": "error", "error_type": "gateway-stopped"},
     ]);
@@ -113,6 +113,7 @@ const RESULTS: [(&str, &str, &str); saved::ALL.len()] = [
     ("latency", "model,calls,half", "llm,3,20.0"),
     ("cache", "model,calls,from_the_cache,tokens_in,cost", "desk,8,0,,14.5 llm,3,1,3000,"),
     ("savings input=1000 output=10000 model=llm", "percent,paid,saved", "33.3,4.0,4.0"),
+    ("not-cached", "model,reason,calls", "llm,revoked,1"),
     ("completeness", "gateway,recorded,numbered,missing,without_outcome,other_actors", "g,3,5,2,1,0 sdk,2,3,1,0,1"),
     ("without-approval", "model,decisions,calls,as_stated", "rates,20,0,0 credit,2,0,4 desk,0,8,0 llm,0,3,0"),
     ("without-policy", "decision,late", "early,true"),

@@ -107,8 +107,8 @@ fn as_own_canonical(key: &FieldsWithParameters) -> SemanticFields {
 /// What a call asks of the cache.
 pub(crate) struct CacheRequest {
     pub(crate) key: CacheKey,
-    /// The key that releases up to 0.4.0 gave the call, if that is another. Its revocation holds.
-    pub(crate) former_key: Option<CacheKey>,
+    /// The other keys that earlier releases gave the call. Their revocations hold.
+    pub(crate) former_keys: Vec<CacheKey>,
     /// The age in seconds above which a cached response is replaced.
     pub(crate) max_age: Option<u64>,
     pub(crate) is_stream: bool,
@@ -130,7 +130,7 @@ pub(crate) struct CacheSlot {
 impl CacheSlot {
     fn set_version(&mut self, version: &str) {
         let request = &mut self.request;
-        for key in request.former_key.iter_mut().chain([&mut request.key]) {
+        for key in request.former_keys.iter_mut().chain([&mut request.key]) {
             version.clone_into(&mut key.fields_mut().model_version);
         }
     }
@@ -155,6 +155,8 @@ pub(crate) struct NewResponse {
     pub(crate) owner: WaitingRecord,
     /// The time at which the call began.
     pub(crate) occurred: Micros,
+    /// The results of similar prompts with the same words, whose revocation keeps it out of the cache.
+    pub(crate) same_words: Vec<Fingerprint>,
 }
 
 /// The cache client, with request coalescing and model version tracking.
@@ -350,8 +352,9 @@ impl Cache {
         let request = &slot.request;
         let mut item = SetItem::new(&request.key, &response.value, route.ttl())?
             .with_options(options)
-            .with_refresh(slot.is_refresh);
-        for key in request.former_key.iter().chain([&request.key]) {
+            .with_refresh(slot.is_refresh)
+            .unless_any_revoked(response.same_words.clone());
+        for key in request.former_keys.iter().chain([&request.key]) {
             item = item.unless_revoked(key)?;
 
             // A revocation outlasts a provider's change to another version and back.

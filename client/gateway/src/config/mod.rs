@@ -65,6 +65,10 @@ pub struct Settings {
     /// Whether a shipped log line with a model and its usage, but no result, is a call.
     #[serde(default)]
     pub(crate) ingest_lines_as_calls: bool,
+    /// Whether structured output through a forced tool, and a label that `max_tokens` ended, are cached.
+    /// A call's record then also says why its response was not cached.
+    #[serde(default)]
+    pub(crate) cache_classifiers: bool,
     /// Whether to reject requests whose `Host` is not loopback, unless callers are authenticated.
     #[serde(default)]
     pub(crate) check_host: bool,

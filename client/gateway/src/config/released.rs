@@ -159,6 +159,7 @@ impl From<Config> for Settings {
             store_embeddings: true,
             record_parameters: false,
             ingest_lines_as_calls: false,
+            cache_classifiers: false,
             check_host: false,
             cache_sessions: None,
             tls: None,

@@ -142,12 +142,12 @@ impl<'a> ClueMaker<'a> {
 
         // A record has room for one key, which the next request must be able to derive.
         let key = match &answer.first_call_id {
-            Some(id) if is_unique_id(id) => self.key(id.as_bytes()),
+            Some(id) if is_unique_id(id) && !response.has_shared_calls => self.key(id.as_bytes()),
             // The client may send the item's ID in place of its text.
             _ if response.message_id.is_some() => self.key(&position.input),
             _ => self.answer_key(position, &answer)?,
         };
-        let calls = response.tool_calls.iter().take(IDS_MAX);
+        let calls = response.own_calls().iter().take(IDS_MAX);
         let marks = TurnMarks {
             answer: Some(self.mark(&digest)),
             calls: calls.map(|call| self.mark(call.id.as_bytes())).collect(),

@@ -31,7 +31,7 @@ const INPUT_MEMBERS: [&str; 8] = [
 ];
 
 /// The members that the parts of a cacheable response may have.
-const HARMLESS_MEMBERS: [&str; 3] = ["text", "thought", "thoughtSignature"];
+const HARMLESS_MEMBERS: [&str; 4] = ["functionCall", "text", "thought", "thoughtSignature"];
 
 pub(super) struct Gemini;
 

@@ -17,7 +17,7 @@ use super::tools::ToolCall;
 use crate::price::TokenUsage;
 
 /// The members that the message of a cacheable response may have.
-const HARMLESS_MEMBERS: [&str; 3] = ["content", "role", "thinking"];
+const HARMLESS_MEMBERS: [&str; 4] = ["content", "role", "thinking", "tool_calls"];
 
 pub(super) struct Ollama;
 

@@ -19,11 +19,17 @@ use super::history::History;
 use super::output_schema::forced_tool;
 use super::provider::{RequestFacts, ResponseFormat};
 use super::repeatable::{CACHE_OFF, NOT_UNDERSTOOD};
-use super::response::ParsedResponse;
-use super::session::{end_user, session_id};
+use super::response::{Expected, ParsedResponse};
+use super::session::{METADATA_MEMBERS, end_user, session_id};
 use super::{parameters, usage_option, verbatim};
 use crate::config::CacheMode;
 use crate::json::parse_lenient;
+
+/// The parameter of a cache key with the digest of the [`verbatim`] parts.
+const VERBATIM: &str = "candor_verbatim";
+
+/// A request that allows no more tokens than this asks for a label.
+const LABEL_TOKENS_MAX: u64 = 64;
 
 /// The fields parsed from a request's path, headers and body.
 #[derive(Clone, Debug)]
@@ -58,6 +64,8 @@ pub(crate) struct ParsedRequest {
     layout: Layout,
     /// The parts of the body that the cache key must take as they are written.
     verbatim: Vec<u8>,
+    /// The same without the session's ID in `metadata`.
+    unlabelled_verbatim: Vec<u8>,
 }
 
 impl ParsedRequest {
@@ -108,6 +116,10 @@ impl ParsedRequest {
             None => None,
         };
 
+        let verbatim = |labels| match bypass_reason {
+            None => verbatim::parts(operation, bytes, labels),
+            Some(_) => Vec::new(),
+        };
         let mut names = end_user(headers, &body).into_iter();
         Self {
             api,
@@ -132,10 +144,8 @@ impl ParsedRequest {
                 }
                 _ => None,
             },
-            verbatim: match bypass_reason {
-                None => verbatim::parts(operation, bytes),
-                Some(_) => Vec::new(),
-            },
+            verbatim: verbatim(&[]),
+            unlabelled_verbatim: verbatim(&METADATA_MEMBERS),
             bypass_reason,
             max_age: control.max_age,
             format: facts.format,
@@ -157,6 +167,32 @@ impl ParsedRequest {
     /// Returns whether the caller asked for a stream.
     pub(crate) fn is_stream(&self) -> bool {
         self.format != ResponseFormat::Json
+    }
+
+    pub(crate) fn expected(&self) -> Expected<'_> {
+        let limit = self.parameters.get("max_tokens").and_then(Value::as_u64);
+        Expected {
+            forced_tool: self.forced_tool.as_deref(),
+            is_label: limit.is_some_and(|limit| limit <= LABEL_TOKENS_MAX),
+        }
+    }
+
+    /// Takes a session's ID in `metadata` out of a key from [`Self::cache_fields`].
+    pub(crate) fn without_metadata_labels(
+        &self,
+        mut fields: FieldsWithParameters,
+    ) -> FieldsWithParameters {
+        fields.parameters.retain(|name| name != VERBATIM);
+        if !self.unlabelled_verbatim.is_empty() {
+            fields.parameters = fields
+                .parameters
+                .with_digest_of(VERBATIM, &self.unlabelled_verbatim);
+        }
+        fields
+    }
+
+    pub(crate) fn has_metadata_labels(&self) -> bool {
+        self.verbatim != self.unlabelled_verbatim
     }
 
     /// Builds the cache key from a path and from every part of the body that can change the
@@ -181,9 +217,7 @@ impl ParsedRequest {
                 format!("{path} {model_in_body}").as_bytes(),
             );
         if !self.verbatim.is_empty() {
-            fields.parameters = fields
-                .parameters
-                .with_digest_of("candor_verbatim", &self.verbatim);
+            fields.parameters = fields.parameters.with_digest_of(VERBATIM, &self.verbatim);
         }
         Ok(fields)
     }

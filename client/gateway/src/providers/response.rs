@@ -35,6 +35,18 @@ const MAX_CHOICES: usize = 128;
 /// The limit for a response's text, and separately for the arguments of its tool calls.
 const MAX_TEXT_BYTES: usize = 8 << 20;
 
+/// The finish reasons of a response that has used up its request's `max_tokens`.
+const TOKEN_LIMITS: [&str; 3] = ["length", "max_output_tokens", "max_tokens"];
+
+/// What a classifier's request has asked for, and so makes a whole answer.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Expected<'r> {
+    /// The tool whose arguments are the answer.
+    pub(crate) forced_tool: Option<&'r str>,
+    /// Whether it allows so few tokens that it means to cut the answer off.
+    pub(crate) is_label: bool,
+}
+
 /// The fields parsed from a provider's response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ParsedResponse {
@@ -51,6 +63,8 @@ pub(crate) struct ParsedResponse {
     pub(crate) tool_calls: Vec<ToolCall>,
     /// The results of the provider's own tools that the previous response called, by their ID.
     pub(crate) late_results: Vec<(String, ToolResult)>,
+    /// True if the cache may give its tool calls to other chats too, so that their IDs link nothing.
+    pub(crate) has_shared_calls: bool,
     /// True if everything that a finished response must have was seen.
     pub(super) is_complete: bool,
     pub(super) progress: Progress,
@@ -187,7 +201,16 @@ impl FinishKind {
 impl ParsedResponse {
     /// Returns the IDs by which later requests can refer to this response.
     pub(crate) fn ids(&self) -> impl Iterator<Item = &String> {
-        self.tool_calls.iter().map(|tool| &tool.id).chain(&self.id)
+        self.own_calls().iter().map(|tool| &tool.id).chain(&self.id)
+    }
+
+    /// Returns the tool calls that no other chat can have got.
+    pub(crate) fn own_calls(&self) -> &[ToolCall] {
+        if self.has_shared_calls {
+            &[]
+        } else {
+            &self.tool_calls
+        }
     }
 
     /// Returns the output as the history of the next request will have it.
@@ -238,21 +261,30 @@ impl ParsedResponse {
     }
 
     /// Checks that the response may be cached, or returns the reason why not.
-    pub(crate) fn check_cacheable(&self) -> Result<(), &'static str> {
-        let is_natural = |reason: &String| FinishKind::from_reason(reason) == FinishKind::Natural;
-        let is_finished = self.ending() == Ending::Complete
-            && self.progress != Progress::Streaming
-            && self.finish_reasons.iter().all(is_natural);
-        if !is_finished {
+    pub(crate) fn check_cacheable(&self, expected: Expected<'_>) -> Result<(), &'static str> {
+        if self.ending() != Ending::Complete || self.progress == Progress::Streaming {
             return Err("incomplete");
         }
-        if !self.tool_calls.is_empty() {
+
+        let is_label = expected.is_label && self.tool_calls.is_empty();
+        for reason in &self.finish_reasons {
+            let is_at_limit = TOKEN_LIMITS.contains(&reason.to_ascii_lowercase().as_str());
+            if FinishKind::from_reason(reason) != FinishKind::Natural && !(is_at_limit && is_label)
+            {
+                return Err("incomplete");
+            }
+        }
+
+        let is_structured_output = |call: &ToolCall| {
+            Some(call.name.as_str()) == expected.forced_tool && call.result.is_none()
+        };
+        if !self.tool_calls.iter().all(is_structured_output) {
             return Err("has tool calls");
         }
 
         match self.output {
-            Output::Empty => Err("empty"),
-            Output::Harmless => Ok(()),
+            Output::Empty if self.tool_calls.is_empty() => Err("empty"),
+            Output::Empty | Output::Harmless => Ok(()),
             Output::Unknown => Err("has unknown output"),
         }
     }

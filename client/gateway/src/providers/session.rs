@@ -20,6 +20,9 @@ const SESSION_HEADERS: [&str; 6] = [
     "x-openwebui-chat-id",
 ];
 
+/// The members of `metadata` that name a session.
+pub(super) const METADATA_MEMBERS: [&str; 2] = ["conversation_id", "session_id"];
+
 /// Headers by which tracing tools name a call, or give it a place in a session.
 const TRACE_HEADERS: [&str; 9] = [
     "helicone-session-id",
@@ -82,9 +85,8 @@ pub(super) fn session_id(
         body.at("conversation").at("id"),
         body.at("litellm_session_id"),
         body.at("session_id"),
-        body.at("metadata").at("conversation_id"),
-        body.at("metadata").at("session_id"),
     ];
+    let in_metadata = METADATA_MEMBERS.map(|name| body.at("metadata").at(name));
     let cache_key = body.text("prompt_cache_key").filter(|key| {
         CACHE_KEY_PREFIXES
             .iter()
@@ -93,7 +95,12 @@ pub(super) fn session_id(
 
     in_headers
         .chain(in_path)
-        .chain(in_body.into_iter().filter_map(identifier))
+        .chain(
+            in_body
+                .into_iter()
+                .chain(in_metadata)
+                .filter_map(identifier),
+        )
         .chain(ClaudeCodeUser::parse(body).map(|user| user.session_id))
         .chain(cache_key.map(str::to_owned))
         .chain(BAGGAGE_KEYS.iter().filter_map(|key| baggage(headers, key)))

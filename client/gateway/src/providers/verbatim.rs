@@ -39,8 +39,9 @@ const ECHOED: [&str; 5] = [
 
 type Members<'a> = BTreeMap<String, &'a RawValue>;
 
-/// Returns those parts of a JSON object, without the white space between their tokens.
-pub(super) fn parts(operation: Operation, body: &[u8]) -> Vec<u8> {
+/// Returns those parts of a JSON object, without the white space between their tokens. It leaves
+/// out the `labels` in `metadata`, unless the response repeats them.
+pub(super) fn parts(operation: Operation, body: &[u8], labels: &[&str]) -> Vec<u8> {
     let echoes = operation == Operation::Responses;
     let mut parts = Vec::new();
     if echoes {
@@ -54,8 +55,8 @@ pub(super) fn parts(operation: Operation, body: &[u8]) -> Vec<u8> {
             name if echoes && (name == "metadata" || ECHOED.contains(&name)) => {
                 add(name, value, &mut parts);
             }
-            "metadata" => add_except(value, "user_id", &mut parts),
-            "stream_options" => add_except(value, "include_usage", &mut parts),
+            "metadata" => add_except(value, &[labels, &["user_id"]].concat(), &mut parts),
+            "stream_options" => add_except(value, &["include_usage"], &mut parts),
             "cache_control" | "prompt_cache_options" => {}
             name if value.get().starts_with(['{', '[']) => add(name, value, &mut parts),
             _ => {}
@@ -68,9 +69,9 @@ fn members(object: &RawValue) -> Members<'_> {
     serde_json::from_str(object.get()).unwrap_or_default()
 }
 
-fn add_except(object: &RawValue, ignored: &str, parts: &mut Vec<u8>) {
+fn add_except(object: &RawValue, ignored: &[&str], parts: &mut Vec<u8>) {
     for (name, value) in members(object) {
-        if name != ignored {
+        if !ignored.contains(&name.as_str()) {
             add(&name, value, parts);
         }
     }

@@ -76,6 +76,8 @@ pub(super) struct Call {
     pub(super) initial_fields: Map<String, Value>,
     /// The cache slot for the response, if it may be stored.
     pub(super) cache_slot: Option<Box<CacheSlot>>,
+    /// Why the response is not cached, once it has ended.
+    pub(super) uncached_reason: Option<&'static str>,
     pub(super) cache: CacheStatus,
     /// The search for a similar prompt, if there was one.
     pub(super) attempt: Option<MatchAttempt>,
@@ -238,6 +240,7 @@ impl Call {
             initial_fields: Map::new(),
             compressed: None,
             cache_slot: None,
+            uncached_reason: None,
             attempt: None,
             persons,
             person_ids: names,
@@ -309,7 +312,7 @@ impl Call {
 
         set("x-candor-call", &self.number.to_string());
         set("x-candor-cache", self.cache.as_str());
-        if let Some(reason) = self.parsed.bypass_reason
+        if let Some(reason) = self.parsed.bypass_reason.or(self.uncached_reason)
             && reason != CACHE_OFF
         {
             set("x-candor-cache-reason", reason);

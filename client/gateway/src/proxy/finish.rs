@@ -19,9 +19,10 @@ use crate::conversation::ClueMaker;
 use crate::followup::{FollowUp, ModelResponse};
 use crate::gateway::Gateway;
 use crate::journal::PendingRecord;
+use crate::providers::{CACHE_OFF, Expected};
 use crate::proxy::call::{CacheStatus, Call, Outcome, SemanticRole, Status};
 use crate::proxy::contents::{RawContent, fit};
-use crate::semantic::CallOrigin;
+use crate::semantic::{CallOrigin, results_with_words, words_id};
 
 /// A provider's switch to another version of a model.
 struct VersionChange {
@@ -53,6 +54,9 @@ impl Call {
         // Before `remember`, because some models reuse a tool call's ID in the next step.
         let mut records = self.returned_tool_records(gateway);
         outcome.parsed.link_to(&self.parsed);
+        self.uncached_reason = self.check_cacheable(gateway, outcome).err();
+        outcome.parsed.has_shared_calls = outcome.cached.is_some()
+            || (self.cache_slot.is_some() && self.uncached_reason.is_none());
         gateway.traces.remember(
             &self.caller.actor,
             &self.persons,
@@ -145,6 +149,11 @@ impl Call {
             None
         };
 
+        // The semantic cache compares texts, and so cannot tell two structured outputs apart.
+        let is_indexed = outcome.parsed.tool_calls.is_empty();
+        let words = self.attempt.as_ref().zip(text.as_ref());
+        let words = words.map(|(attempt, text)| words_id(&gateway.client, attempt, text));
+
         let mut write = self
             .cache_slot
             .take()
@@ -169,18 +178,21 @@ impl Call {
 
         tokio::spawn(async move {
             // First, because a refused write shows that the version needs a new generation.
-            if let Some((slot, response)) = write {
-                let result = gateway
-                    .cache
-                    .set(&route.settings, *slot, response)
-                    .await
-                    .inspect_err(
-                        |error| tracing::warn!(problem = %error, "failed to cache a response"),
-                    );
+            if let Some((slot, mut response)) = write {
+                let store = async {
+                    if let Some(id) = &words {
+                        response.same_words = results_with_words(&gateway.client, id).await?;
+                    }
+                    gateway.cache.set(&route.settings, *slot, response).await
+                };
+                let result = store.await.inspect_err(
+                    |error| tracing::warn!(problem = %error, "failed to cache a response"),
+                );
                 if let Some(FollowUp {
                     response: ModelResponse::Known { written, .. },
                     ..
                 }) = &mut follow_up
+                    && is_indexed
                 {
                     *written = result.ok().flatten().map(Box::new);
                 }
@@ -248,9 +260,43 @@ impl Call {
         }
     }
 
+    /// Checks that nothing keeps a model's response out of the cache, or returns the reason.
+    fn check_cacheable(&self, gateway: &Gateway, outcome: &Outcome) -> Result<(), &'static str> {
+        let Some(slot) = &self.cache_slot else {
+            return match self.parsed.bypass_reason {
+                Some(CACHE_OFF) => Ok(()),
+                Some(reason) => Err(reason),
+                None if self.cache == CacheStatus::Bypass && self.semantic_role.is_none() => {
+                    Err("cache unavailable")
+                }
+                None => Ok(()),
+            };
+        };
+
+        if outcome.http_status != Some(StatusCode::OK) {
+            return Err("failed");
+        }
+        let mut expected = Expected::default();
+        if gateway.config.cache_classifiers {
+            expected = self.parsed.expected();
+        }
+        outcome.parsed.check_cacheable(expected)?;
+
+        if outcome.status != Status::Ok {
+            Err("incomplete")
+        } else if outcome.other_weights.is_some() {
+            Err("checksum mismatch")
+        } else if outcome.body.is_truncated() {
+            Err("too large")
+        } else if slot.is_revoked {
+            Err("revoked")
+        } else {
+            Ok(())
+        }
+    }
+
     fn cacheable_response(&self, gateway: &Gateway, outcome: Outcome) -> Option<NewResponse> {
-        if outcome.http_status != Some(StatusCode::OK) || outcome.parsed.check_cacheable().is_err()
-        {
+        if self.uncached_reason.is_some() {
             return None;
         }
 
@@ -258,6 +304,7 @@ impl Call {
             metadata: self.cache_metadata(&outcome),
             owner: self.origin(gateway).owner(),
             occurred: self.occurred,
+            same_words: Vec::new(),
             media_type: outcome.media_type.split(';').next()?.to_owned(),
             observed: outcome.parsed.model,
             value: outcome.body.into_complete()?.into(),
@@ -268,6 +315,13 @@ impl Call {
         let mut fields = std::mem::take(&mut self.initial_fields);
         fields.extend(self.outcome_fields(outcome, &gateway.config.prices));
         let mut contents = Vec::new();
+
+        if let Some(reason) = self.uncached_reason
+            && gateway.config.cache_classifiers
+            && self.parsed.api.is_inference()
+        {
+            field::CANDOR_UNCACHED.write(&mut fields, reason);
+        }
 
         // Whoever asks who received a cached response must also find the call that paid for it.
         let observed = outcome.parsed.model.as_deref();

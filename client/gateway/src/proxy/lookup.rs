@@ -43,11 +43,17 @@ async fn try_look_up(
     let sent = Target::new(&call.path, &call.request);
     let plain = call.parsed.is_stream().then(|| sent.without_stream());
     let plain = plain.filter(|plain| *plain != sent);
-    let fields = exact_key(gateway, call, plain.as_ref().unwrap_or(&sent))?;
-    let former = match plain {
-        Some(_) => Some(exact_key(gateway, call, &sent)?),
-        None => None,
-    };
+    let mut fields = exact_key(gateway, call, plain.as_ref().unwrap_or(&sent))?;
+    let mut former = Vec::new();
+    if plain.is_some() {
+        former.push(exact_key(gateway, call, &sent)?);
+    }
+    if call.parsed.has_metadata_labels()
+        && gateway.config.cache_sessions(settings) == CacheSessions::Shared
+    {
+        former.push(fields.clone());
+        fields = call.parsed.without_metadata_labels(fields);
+    }
 
     let prompt = match &call.route.matcher {
         Some(matcher) => matcher.prompt(
@@ -59,23 +65,28 @@ async fn try_look_up(
         )?,
         None => None,
     };
-    let request = |key, former_key| CacheRequest {
+    let request = |key, former_keys| CacheRequest {
         key,
-        former_key,
+        former_keys,
         max_age,
         is_stream: call.parsed.is_stream(),
     };
     let Some((matcher, prompt)) = call.route.matcher.as_ref().zip(prompt) else {
-        let request = request(CacheKey::Exact(fields), former.map(CacheKey::Exact));
+        let request = request(
+            CacheKey::Exact(fields),
+            former.into_iter().map(CacheKey::Exact).collect(),
+        );
         return Ok((gateway.cache.look_up(settings, request).await?, None));
     };
 
     // One entry serves both kinds of hit, so that one revocation or erasure ends both.
     let key = CacheKey::Canonical(prompt.fields.clone());
-    let former = former.map(|former| CacheKey::Canonical(matcher.with_settings(former)));
+    let former = former
+        .into_iter()
+        .map(|former| CacheKey::Canonical(matcher.with_settings(former)));
     let exact = gateway
         .cache
-        .look_up(settings, request(key, former))
+        .look_up(settings, request(key, former.collect()))
         .await?;
     match &exact {
         // A similar prompt's response may have the very words that were revoked.

@@ -12,6 +12,7 @@ use super::index::{IndexRow, Neighbour};
 use super::judge::{Chat, JudgedResponse, Verdict, compare};
 use super::matcher::{MatchAttempt, Matcher, decimal};
 use super::records::{BLOCK, CHECK, CallOrigin, digest};
+use super::words::words_id;
 use crate::journal::{Journal, PendingRecord};
 
 /// The lowest similarity at which a group's response is compared with a new one.
@@ -51,6 +52,7 @@ impl<C: Chat> Learner<'_, C> {
                 self.origin,
                 &self.matcher.route,
                 &self.matcher.settings.encoder(),
+                &words_id(self.client, self.attempt, response),
             ));
             self.matcher.index_mut().insert(Arc::new(row));
         }

@@ -16,9 +16,11 @@ mod matcher;
 mod prompt;
 mod records;
 mod sync;
+mod words;
 
 pub(crate) use judge::Chat;
 pub(crate) use learn::Learner;
 pub(crate) use matcher::{MatchAttempt, Matcher};
 pub(crate) use records::CallOrigin;
 pub(crate) use sync::follow;
+pub(crate) use words::{results_with_words, words_id};

@@ -101,6 +101,7 @@ impl IndexRow {
         origin: &CallOrigin,
         route: &str,
         encoder: &str,
+        words_id: &str,
     ) -> PendingRecord {
         let stored = StoredPrompt {
             text: self.text.clone(),
@@ -111,6 +112,7 @@ impl IndexRow {
             answer: self.answer.clone(),
         };
         let fields = record_fields! {
+            CANDOR_WORDS_ID: words_id,
             EXPIRES: self.expires.to_string(),
             FINGERPRINT: digest(self.fingerprint),
             SEMANTIC_ENCODER: encoder,

@@ -75,12 +75,13 @@ class Cache(BaseClient):
         """Returns the verified cached output for `fields`, or else calls `compute` and caches that.
 
         Equal calls in this process share one computation. If another process stores its output
-        first, that one is returned. An output that is revoked or erased, or whose model is retired,
-        is returned with a warning, and is not cached.
+        first, that one is returned. An output whose words are revoked, that was erased on request,
+        or whose model is retired, is returned with a warning, and is not cached.
 
         Args:
             fields: The cache key.
-            compute: Returns a `str`, `bytes` or JSON data. A hit has the same type.
+            compute: Returns a `str`, `bytes` or JSON data, which a hit has too. Whatever else a
+                record takes comes back as its annotated return type, or else as JSON data.
             ttl: How long the output may be served, in seconds.
             refresh: Whether to compute a new output, which replaces the cached one.
             sealed: Whether to wait for a signed checkpoint, and not only for the commit.
@@ -97,12 +98,13 @@ class Cache(BaseClient):
         if begun is None:
             return _require_value(compute())
         if not isinstance(begun, Computation):
-            return cast(_Output, decode(begun))
+            return cast(_Output, decode(begun, compute))
 
         with computing(request, begun):
             output = _require_value(compute())
             with keeping(output):
-                return cast(_Output, decode(connection.finish_computation(begun, *encode(output))))
+                answer = connection.finish_computation(begun, *encode(output))
+                return cast(_Output, decode(answer, compute))
 
     def cached(
         self,
@@ -127,7 +129,7 @@ class Cache(BaseClient):
             def wrapper(*args: _Parameters.args, **kwargs: _Parameters.kwargs) -> _Output:
                 return self.get_or_compute(
                     fields(*args, **kwargs),
-                    lambda: function(*args, **kwargs),
+                    functools.partial(function, *args, **kwargs),
                     ttl,
                     sealed=sealed,
                     recording=recording,
@@ -234,13 +236,13 @@ class AsyncCache(BaseClient):
         if begun is None:
             return cast(_Output, await _resolve(compute()))
         if not isinstance(begun, Computation):
-            return cast(_Output, decode(begun))
+            return cast(_Output, decode(begun, compute))
 
         with computing(request, begun):
             output = await _resolve(compute())
             with keeping(output):
                 answer = await connection.finish_computation(begun, *encode(output))
-                return cast(_Output, decode(answer))
+                return cast(_Output, decode(answer, compute))
 
     def cached(
         self,
@@ -264,7 +266,7 @@ class AsyncCache(BaseClient):
             async def wrapper(*args: _Parameters.args, **kwargs: _Parameters.kwargs) -> _Output:
                 return await self.get_or_compute(
                     fields(*args, **kwargs),
-                    lambda: function(*args, **kwargs),
+                    functools.partial(function, *args, **kwargs),
                     ttl,
                     sealed=sealed,
                     recording=recording,

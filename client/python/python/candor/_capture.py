@@ -48,6 +48,9 @@ class Capture:
     def encode(self, value: Any, path: str) -> str:
         self._reached = 0
         self._has_cycle = False
+        # An argument of `observe` has its name only in the path.
+        if credential := find_credential(path.rpartition(".")[2], value):
+            self._credential = f"{credential} in `{path.partition('.')[0]}`"
         try:
             plain = self._convert(value, path, False)
             return encode_plain(plain) or encode(plain, path)

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from datetime import timedelta
 from typing import Any, Literal, TypeAlias
 
 from candor._candor import Computation, Connection, Fields
 from candor._requests import FieldsLike, Identifier, to_fields, to_seconds
+from candor._types import restore_result, to_json
 from candor._values import invalid, to_identifier
 from candor._warnings import warn
 from candor.errors import CandorError
@@ -24,6 +25,8 @@ RawAnswer: TypeAlias = tuple[str, bytes, "str | None"]
 _TEXT = "text/plain; charset=utf-8"
 _BYTES = "application/octet-stream"
 _JSON = "application/json"
+_CONVERTED = "application/json; converted=true"
+"""The media type of a value that was no JSON data, such as a tuple or a dataclass."""
 
 _computing: ContextVar[tuple[Fields, ...]] = ContextVar("candor_computing", default=())
 """The requests whose computations the running code is part of."""
@@ -76,25 +79,22 @@ def encode(output: object) -> tuple[str, bytes]:
     if isinstance(output, (bytes, bytearray, memoryview)):
         return _BYTES, bytes(output)
 
-    try:
+    with contextlib.suppress(TypeError, ValueError, RecursionError):
         if isinstance(output, str):
             return _TEXT, output.encode()
         text = json.dumps(output, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
         if json.loads(text) == output:
             return _JSON, text.encode()
-        problem = "it has a tuple, or a key that is no `str`"
-    except (TypeError, ValueError, RecursionError) as error:
-        problem = str(error)
-
-    expected = "expected str, bytes or what `json.loads` returns, such as `response.model_dump()`"
-    raise invalid("output", f"{expected}: {problem}")
+    return _CONVERTED, to_json(output).encode()
 
 
-def decode(answer: RawAnswer) -> Any:
-    """Returns an output in the type that it was stored in."""
+def decode(answer: RawAnswer, compute: Callable[..., object] | None = None) -> Any:
+    """Returns an output in the type that it was stored in, or that `compute` is annotated with."""
     media_type, data, warning = answer
     if warning is not None:
         warn(warning)
+    if media_type == _CONVERTED and compute is not None:
+        return restore_result(json.loads(data), compute)
 
     # Another program may have stored anything under any type.
     with contextlib.suppress(ValueError):

@@ -10,6 +10,8 @@ from collections.abc import Mapping
 from types import MemberDescriptorType
 from typing import Any
 
+from candor._candor import describe_credential
+
 _SERVICE_METHODS = (
     "__aenter__",
     "__anext__",
@@ -34,16 +36,6 @@ _SECRET_NAME = re.compile(
 _SECRET_TEXT = re.compile(
     r"://[^/@\s:]*:[^/@\s]+@|^Bearer \S+$|^sk-\S+$|PRIVATE KEY-"
     r"|(?i:password|pwd|secret|token|key|sig|signature)=\S"
-)
-# A dict is data that its caller chose, in which a `key` or a `pin` is seldom a credential.
-_CREDENTIAL_NAME = re.compile(
-    r"(^|_)(passw(or)?d|passphrase|pwd|secret|(api|access|private|secret|subscription)_?key"
-    r"|(access|api|auth|bearer|refresh|session)_?token)$"
-)
-_TOKEN_NAME = re.compile(r"(^|_)(auth|authorization|cookie|credentials?|jwt|token)$")
-_TOKEN_LENGTH_MIN = 12
-_CREDENTIAL_TEXT = re.compile(
-    r"[\w+]+://[^/@\s:]*:[^/@\s]+@|Bearer \S{8,}$|sk-\S{12,}$|-----BEGIN [A-Z ]*PRIVATE KEY"
 )
 _WORD_BOUNDARY = re.compile(r"(?<=[a-z])(?=[A-Z])|[- ]")
 
@@ -87,16 +79,9 @@ def is_secret_text(text: str) -> bool:
 
 def find_credential(name: object, value: object) -> str | None:
     """Describes a dict's member if it is a credential. The result is safe to log."""
-    if not isinstance(value, str) or not value.strip("*"):
+    if not isinstance(value, str):
         return None
-
-    name = _WORD_BOUNDARY.sub("_", str(name)).lower()
-    found = _CREDENTIAL_NAME.search(name)
-    if found is None and len(value) >= _TOKEN_LENGTH_MIN:
-        found = _TOKEN_NAME.search(name)
-    if found is not None:
-        return f"`{found[2]}`"
-    return "a value" if _CREDENTIAL_TEXT.match(value) else None
+    return describe_credential(str(name).encode(errors="replace"), value.encode(errors="replace"))
 
 
 def attributes(value: Any) -> dict[str, Any] | None:

@@ -95,9 +95,22 @@ def _as_sent(value: Any) -> Any:
         return {key: _as_sent(item) for key, item in members if type(item).__name__ not in _UNSET}
     if isinstance(value, (list, tuple)):
         return [_as_sent(item) for item in value]
+    if isinstance(value, type):
+        return _as_schema(value)
     if hasattr(value, "model_dump"):
         return value.model_dump(mode="json", exclude_unset=True)
     return value
+
+
+def _as_schema(model: type) -> Any:
+    """Converts the class in `response_format=Model`, so that a changed model is another request."""
+    if not hasattr(model, "model_json_schema"):
+        problem = f"`{model.__name__}` is no Pydantic model: pass its JSON schema"
+        raise FieldError(problem, "INVALID_FIELD")
+
+    # A model writes the members in the schema's order, which a key keeps only in a text.
+    schema = json.dumps(model.model_json_schema())
+    return {"type": "json_schema", "json_schema": {"name": model.__name__, "schema": schema}}
 
 
 def semantic_fields(canonical: FieldsLike, original: FieldsLike | str, similarity: float) -> Fields:

@@ -11,17 +11,25 @@ use super::{OpenError, TenantKey, mac, too_long};
 
 impl TenantKey {
     /// Computes the salt that makes the same output of the same request the same stored value.
-    /// `digest` is that of the plaintext.
+    /// `digest` is that of the plaintext, and `number` counts the times that retention has erased it.
     pub(crate) fn output_salt(
         &self,
         fingerprint: Fingerprint,
         digest: [u8; 32],
         media_type: &str,
+        number: u32,
     ) -> Result<[u8; 32], FieldError> {
         let key = cipher::salt_key(&self.writing_secrets()?.root, &self.tenant);
         let fingerprint = fingerprint.to_string();
         let digest = TaggedDigest::sha3(digest).to_string();
-        Ok(mac(&key, &[&fingerprint, "\n", &digest, "\n", media_type]))
+        let suffix = match number {
+            0 => String::new(),
+            _ => format!("\n{number}"),
+        };
+        Ok(mac(
+            &key,
+            &[&fingerprint, "\n", &digest, "\n", media_type, &suffix],
+        ))
     }
 
     /// Like [`Self::seal`], under the key that follows from `salt`.

@@ -7,7 +7,7 @@ pub(super) mod copies;
 pub(super) mod files;
 pub(super) mod nearby;
 pub(super) mod nested;
-pub(super) mod outputs;
+pub(crate) mod outputs;
 pub(super) mod people;
 pub(super) mod sessions;
 pub(super) mod spans;

@@ -1,23 +1,26 @@
-//! Finds the cached outputs that a case has written or got, and the cases that computed those.
+//! Finds the cached outputs that a case has written or got, the cases that computed those, and
+//! the other calls that got them.
 
 use std::collections::BTreeSet;
 
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_proto::ErrorCode;
-use candor_records::schema::field;
+use candor_records::schema::{CaptureMethod, field};
 use candor_records::transcript::role;
 use candor_records::view::Record;
 
+use crate::cache::outputs::output_in;
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::search::by_decision;
 use crate::response::trail::AuditTrail;
 use crate::scope::inventory_of;
+use crate::scope::policy::{Link, Verb};
 
 /// Whether an entry is the write of an output, or a hit.
 pub(crate) fn is_output(entry: &Entry) -> bool {
-    matches!(entry.body, Body::Write(_) | Body::ReadHit(_))
+    output_in(entry).is_some()
 }
 
 /// Returns the entries of what was cached for a case, of what its `records` were served, or of a
@@ -86,6 +89,47 @@ pub(crate) async fn sources(
         }
     }
     Ok(sources)
+}
+
+/// Returns the calls that got an output of the result in `trail`, each with the link to it.
+pub(crate) async fn recipients(
+    client: &Client,
+    trail: &AuditTrail,
+    output: [u8; 32],
+) -> Result<Vec<(Link, Entry)>, Error> {
+    let calls = match client.calls_of_output(trail, output).await {
+        Err(error) if error.is_unimplemented() => Vec::new(),
+        calls => calls?,
+    };
+
+    let link = |call: Record<'_>| match call.get(field::CAPTURE) {
+        _ if !call.body.content.contains_key(role::ANSWER) => Link::Recipient,
+        Some(CaptureMethod::Sdk) => Link::AnswerCopy,
+        _ => Link::ChatsCopy,
+    };
+    let records = calls.iter().filter_map(Record::of);
+    Ok(records
+        .map(|call| (link(call), call.entry.clone()))
+        .collect())
+}
+
+/// Returns the copies that an erasure of one output takes, each as its case and its digest.
+pub(crate) async fn copies(
+    client: &Client,
+    result: &Subject,
+    output: [u8; 32],
+) -> Result<Vec<(Subject, [u8; 32])>, Error> {
+    let mut calls = recipients(client, &client.trail_or_empty(result).await?, output).await?;
+    calls.retain(|(link, _)| Verb::Erase.follows(*link));
+
+    let mut copies = Vec::new();
+    for call in calls.iter().filter_map(|(_, call)| Record::of(call)) {
+        let case = client.trail_or_empty(&call.entry.subject).await?;
+        let contents = inventory_of(&case).contents(call).into_iter();
+        let answers = contents.filter(|(name, _)| *name == role::ANSWER);
+        copies.extend(answers.map(|(_, digest)| (case.subject.clone(), digest)));
+    }
+    Ok(copies)
 }
 
 async fn entry_at(client: &Client, seq: Seq) -> Result<Option<Entry>, Error> {

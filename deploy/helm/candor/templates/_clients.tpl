@@ -28,6 +28,9 @@ client.toml: |
   {{- if $root.Values.keepPersonIds }}
   keep_person_ids = true
   {{- end }}
+  {{- if $root.Values.keepAnswers }}
+  keep_answers = true
+  {{- end }}
   {{- if $root.Values.joinChats }}
   join_chats = true
   {{- end }}

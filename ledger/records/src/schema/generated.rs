@@ -186,7 +186,9 @@ fields! {
     CANDOR_STRAY: Count = "candor_stray", "Entry of the stray record that this one files in its chat";
     CANDOR_TURN: Json = "candor_turn", "Keyed digests by which a gateway recognises the next turn";
     CANDOR_TYPED_ID: Text = "candor_typed_id", "Digest of the ID under which the record was added, if it joined a chat";
+    CANDOR_UNCACHED: Text = "candor_uncached", "Reason why a gateway did not cache the response";
     CANDOR_UNRETURNED: Flag = "candor_unreturned", "Whether the prediction is the model's own label, which its caller never got";
+    CANDOR_WORDS_ID: Text = "candor_words_id", "Keyed digest of the words of an answer in the semantic cache";
     CAPTURE: CaptureMethod = "capture", "How the record was captured";
     CATEGORY: Text = "category", "The `category` of several kinds";
     CHECKS: Count = "checks", "Number of checks";

@@ -28,7 +28,7 @@ const OTHER_KINDS: [&str; 6] = [
 
 /// The constant, type, name and title of their fields, and of the members of other fields.
 #[rustfmt::skip]
-const OTHER_FIELDS: [[&str; 4]; 28] = [
+const OTHER_FIELDS: [[&str; 4]; 30] = [
     ["ASSIGNEE", "Text", "assignee", "New owner of a finding"],
     ["BASIS", "Text", "basis", "Identifier of the facts on which a finding was closed"],
     ["CANDOR_ACTION", "Json", "candor_action", "Keyed digests by which a gateway recognises other reports of a call"],
@@ -44,7 +44,9 @@ const OTHER_FIELDS: [[&str; 4]; 28] = [
     ["CANDOR_STRAY", "Count", "candor_stray", "Entry of the stray record that this one files in its chat"],
     ["CANDOR_TURN", "Json", "candor_turn", "Keyed digests by which a gateway recognises the next turn"],
     ["CANDOR_TYPED_ID", "Text", "candor_typed_id", "Digest of the ID under which the record was added, if it joined a chat"],
+    ["CANDOR_UNCACHED", "Text", "candor_uncached", "Reason why a gateway did not cache the response"],
     ["CANDOR_UNRETURNED", "Flag", "candor_unreturned", "Whether the prediction is the model's own label, which its caller never got"],
+    ["CANDOR_WORDS_ID", "Text", "candor_words_id", "Keyed digest of the words of an answer in the semantic cache"],
     ["FINDING", "Text", "finding", "Id of a finding"],
     ["FINDING_KIND", "Text", "finding_kind", "Cause of a finding"],
     ["FINDING_STEP", "Text", "step", "Action on a finding"],

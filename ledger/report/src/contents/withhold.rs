@@ -10,7 +10,9 @@ use candor_ledger::contents::{Contents, DisclosedRecord};
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 use candor_ledger::verify::Finding;
-use candor_records::credentials;
+use candor_records::credentials::{self, Certainty};
+use candor_records::response_words;
+use candor_records::schema::{CaptureMethod, field};
 use candor_records::transcript::{
     self, Block, Part, Speaker, SystemPrompts, Transcript, Turn, has_more_than_messages,
 };
@@ -61,17 +63,38 @@ pub fn withhold_from_person(
         .system_prompts
         .then(|| SystemPrompts::take_from(transcript));
 
+    // All of a classifier's result is the person's answer.
+    let records_of_calls = entries.iter().filter_map(|entry| Record::of(entry));
+    let own_results: BTreeSet<_> = records_of_calls
+        .filter(|call| {
+            call.get(field::CAPTURE) == Some(CaptureMethod::Sdk) && call.has(field::FINGERPRINT)
+        })
+        .map(|call| call.entry.seq)
+        .collect();
+
     let mut private = BTreeSet::new();
     let mut with_credentials = BTreeSet::new();
     for (seq, role, content) in opened.iter() {
         let bytes = content.to_bytes();
         let source = transcript::Content::new(role, content.media_type(), &bytes);
-        let has_credential = credentials::are_in(&bytes);
-        if has_credential {
+        // A conversation is shown as it was, so withholding its proof would hide nothing.
+        let is_in_transcript = transcript.covers(seq, role);
+        let least = if is_in_transcript {
+            Certainty::Certain
+        } else {
+            Certainty::Likely
+        };
+        let has_credential = credentials::are_in_from(&bytes, least);
+        if has_credential && is_in_transcript {
             with_credentials.insert(seq);
         }
+        let has_settings = is_in_transcript
+            && has_more_than_messages(source)
+            && !(own_results.contains(&seq)
+                && role == transcript::role::ANSWER
+                && response_words::of(&bytes).is_none());
         if has_credential
-            || (hidden.settings && transcript.covers(seq, role) && has_more_than_messages(source))
+            || (hidden.settings && has_settings)
             || prompts
                 .as_ref()
                 .is_some_and(|prompts| prompts.may_be_in(source))
@@ -154,7 +177,7 @@ fn without_prompts(content: &Content, prompts: Option<&SystemPrompts>) -> Conten
         Seq(content.seq),
         &content.role,
         &content.media_type,
-        &credentials::mask(bytes),
+        &credentials::mask_from(bytes, Certainty::Likely),
     )
 }
 

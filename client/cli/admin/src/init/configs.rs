@@ -136,6 +136,7 @@ pub(super) fn client(plan: &Plan, tenant: &str, token: &str, checkpoint: &str) -
             set("output_keys", json!(true));
             set("keep_person_ids", json!(true));
             set("keep_digests", json!(true));
+            set("keep_answers", json!(true));
             set("join_chats", json!(true));
         }
         if let Some(anchor) = plan.hosts_with(Role::Anchor).next() {
@@ -202,6 +203,8 @@ pub(super) fn gateway_settings(plan: &Plan) -> String {
 
 const NEWER_SETTINGS: &str = r#"# Calls that differ only in a session ID share cached answers. An upstream that remembers sessions needs "separate".
 cache_sessions = "shared"
+# Structured output through a forced tool is cached, and so is a label that `max_tokens` ended.
+cache_classifiers = true
 # A call's record has its numeric parameters, such as the temperature.
 record_parameters = true
 # A shipped log line with a model and its usage, but no result, is a call.

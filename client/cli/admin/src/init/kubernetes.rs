@@ -138,6 +138,7 @@ fn chart_values(renderer: &Renderer<'_>, policy: Option<&str>) -> anyhow::Result
     {
         values.insert("outputKeys".to_owned(), true.into());
         values.insert("keepPersonIds".to_owned(), true.into());
+        values.insert("keepAnswers".to_owned(), true.into());
         values.insert("joinChats".to_owned(), true.into());
     }
 

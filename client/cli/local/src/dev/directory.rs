@@ -143,6 +143,8 @@ impl DevDirectory {
                         keep_person_ids = true\n\
                         # A digest of your own, such as `input_hash`, can be read back from the erasable content.\n\
                         keep_digests = true\n\
+                        # The record of a call to `get_or_compute` keeps its answer, as erasable content.\n\
+                        keep_answers = true\n\
                         # A review or an outcome under the ID of a session or a call is stored in that chat.\n\
                         join_chats = true\n";
         Ok(file::replace(

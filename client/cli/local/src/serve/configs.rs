@@ -243,6 +243,8 @@ output_keys = true
 keep_person_ids = true
 # A digest of your own, such as `input_hash`, can be read back from the erasable content.
 keep_digests = true
+# The record of a call to `get_or_compute` keeps its answer, as erasable content.
+keep_answers = true
 # A review or an outcome under the ID of a session or a call is stored in that chat.
 join_chats = true
 "#
@@ -285,6 +287,8 @@ store_ingested_content = true
 store_embeddings = false
 # Calls that differ only in a session ID share cached answers. An upstream that remembers sessions needs "separate".
 cache_sessions = "shared"
+# Structured output through a forced tool is cached, and so is a label that `max_tokens` ended.
+cache_classifiers = true
 # A call's record has its numeric parameters, such as the temperature.
 record_parameters = true
 # A shipped log line with a model and its usage, but no result, is a call.

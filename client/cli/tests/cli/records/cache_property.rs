@@ -1,21 +1,26 @@
 //! Compares the cache with a plain map, through every way in which a result begins and ends.
+//!
+//! Each call is a case that keeps its answer. Some answers are a provider's, with a new ID each time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fs;
 
 use candor_client::{
-    AnswerSource, ChangeOptions, Client, ComputeOptions, Error, Fields, FingerprintFields,
-    GetOptions, Lookup, WaitFor,
+    AnswerSource, ChangeOptions, Client, ComputeOptions, Error, ErrorCode, Fields,
+    FingerprintFields, GetOptions, Lookup, WaitFor,
 };
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, Model, Subject};
+use candor_ledger::expiry::RETENTION_REASON;
 use candor_ledger::fingerprint::Fingerprint;
+use candor_ledger::ids::Seq;
 use candor_ledger::rules::RULES_V5;
 use candor_local::Cluster;
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 use rand::seq::IteratorRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
+use serde_json::{Value, json};
 
 use super::{HOUR, run};
 use crate::common::single_node;
@@ -24,6 +29,9 @@ const STEPS: u32 = 120;
 const REQUESTS: u8 = 2;
 const VERSIONS: u8 = 2;
 const REASON: &str = "a test";
+
+/// The start of the words that come inside a provider's response.
+const SAID: &str = "the model says";
 
 /// A request, and the version of its model.
 type Key = (u8, u8);
@@ -41,6 +49,21 @@ struct PlainMap {
     /// Earlier outputs of a request that may be barred. Before the upgrade a refresh is a revocation,
     /// and a revocation may reach the request's result under an earlier key.
     replaced: BTreeSet<(Key, String)>,
+    /// What retention has erased before the upgrade, and so before outputs had salts.
+    without_salt: BTreeSet<(Key, String)>,
+    /// The stored outputs that are erased, by request or by retention.
+    gone: BTreeSet<[u8; 32]>,
+}
+
+/// A case with one call.
+struct Recipient {
+    case: Subject,
+    key: Key,
+    words: String,
+    /// The cached output that it got.
+    output: Option<[u8; 32]>,
+    is_held: bool,
+    has_answer: bool,
 }
 
 struct Trial {
@@ -48,6 +71,7 @@ struct Trial {
     client: Client,
     rng: Rng,
     map: PlainMap,
+    recipients: Vec<Recipient>,
     is_upgraded: bool,
     /// Everything that has had an effect, for the message of a failure.
     history: Vec<String>,
@@ -70,6 +94,7 @@ async fn no_barred_answer_is_served_and_no_unrelated_one_is_lost() {
             trial.step().await;
             trial.compare().await;
         }
+        trial.compare_answers().await;
         println!("{}", trial.history.join("\n"));
     }
 }
@@ -109,7 +134,9 @@ impl Trial {
             "keys generate --purpose tenant --tenant acme --out ring.key",
         );
         let keyless = fs::read_to_string(root.join("client.toml")).unwrap();
-        let settings = format!("tenant_key_file = \"ring.key\"\noutput_keys = true\n{keyless}");
+        let settings = format!(
+            "tenant_key_file = \"ring.key\"\noutput_keys = true\nkeep_answers = true\n{keyless}"
+        );
         fs::write(root.join("ring.toml"), settings).unwrap();
 
         Self {
@@ -117,6 +144,7 @@ impl Trial {
             cluster,
             rng: Rng::seed_from_u64(seed),
             map: PlainMap::default(),
+            recipients: Vec::new(),
             is_upgraded: false,
             history: vec![format!("CANDOR_SEED={seed}")],
         }
@@ -128,11 +156,14 @@ impl Trial {
             self.rng.random_range(0..VERSIONS),
         );
         match self.rng.random_range(0..100) {
-            0..45 => self.ask(key, false).await,
-            45..60 => self.ask(key, true).await,
-            60..72 => self.revoke(key).await,
-            72..80 => self.reinstate().await,
-            80..86 => self.erase(key).await,
+            0..40 => self.ask(key, false).await,
+            40..50 => self.ask(key, true).await,
+            50..60 => self.revoke(key).await,
+            60..66 => self.reinstate().await,
+            66..70 => self.erase(key).await,
+            70..79 => self.end_retention(key).await,
+            79..83 => self.erase_recipient().await,
+            83..86 => self.hold().await,
             86..89 => self.retire_model(key.1).await,
             89..96 => self.reinstate_model().await,
             _ => self.rotate(),
@@ -153,10 +184,22 @@ impl Trial {
         let mut served = BTreeMap::new();
         for (key, lookup) in keys.into_iter().zip(lookups.await.unwrap()) {
             if let Lookup::Hit(hit) = lookup.unwrap() {
-                served.insert(key, String::from_utf8(hit.value().to_vec()).unwrap());
+                served.insert(key, words_of(hit.value()));
             }
         }
         assert_eq!(served, self.map.served, "{:#?}", self.history);
+    }
+
+    async fn compare_answers(&self) {
+        self.client.await_committed().await.unwrap();
+        for recipient in &self.recipients {
+            let story = self.client.story(&recipient.case, true).await.unwrap();
+            let mut contents = story.contents.iter();
+            let answer = contents.find(|((_, role), _)| role == "answer");
+            let words = answer.map(|(_, content)| words_of(&content.value));
+            let expected = recipient.has_answer.then(|| recipient.words.clone());
+            assert_eq!(words, expected, "{}: {:#?}", recipient.case, self.history);
+        }
     }
 
     async fn ask(&mut self, key: Key, refresh: bool) {
@@ -165,18 +208,41 @@ impl Trial {
             .rng
             .random_range(0..if self.is_upgraded { 5 } else { 3 })
         {
-            number @ 0..3 => format!("{number} for {key:?}"),
+            0 => format!("{SAID} for {key:?}"),
+            number @ 1..3 => format!("{number} for {key:?}"),
             3 => "approved".to_owned(),
             _ => "declined".to_owned(),
         };
         let mut options = ComputeOptions::default();
         options.refresh = refresh;
+        let case = format!("case-{}", self.recipients.len());
+        options.decision = Some(case.clone());
+        options.wait_for = Some(WaitFor::Sealed);
         let fields = fields(key);
-        let compute = async || Ok::<_, Infallible>(output.clone());
+        let compute = async || Ok::<_, Infallible>(as_output(&output, &case));
         let answer = self
             .client
             .get_or_compute_with(&fields, HOUR, options, compute);
         let answer = answer.await.unwrap();
+
+        let words = words_of(answer.value.as_bytes());
+        let write = match &answer.source {
+            AnswerSource::Cache(provenance) => Some(provenance.write_seq),
+            AnswerSource::Computed(written) => Some(written.recorded.seq()),
+            _ => None,
+        };
+        let mut stored = None;
+        if let Some(seq) = write {
+            stored = Some(self.output_of(seq).await);
+        }
+        self.recipients.push(Recipient {
+            case: Subject::Decision(case.clone()),
+            key,
+            words: words.clone(),
+            output: stored,
+            is_held: false,
+            has_answer: true,
+        });
 
         let map = &mut self.map;
         let named = (key, output.clone());
@@ -185,13 +251,20 @@ impl Trial {
             || map.erased.contains(&named);
         let held = if refresh { None } else { map.served.get(&key) };
         let (outcome, is_right) = match answer.source {
-            AnswerSource::Cache(_) => ("a hit", held == Some(&answer.value)),
-            AnswerSource::Barred(_) => ("barred", is_barred || map.replaced.contains(&named)),
+            AnswerSource::Cache(_) => ("a hit", held == Some(&words)),
+            AnswerSource::Barred(_) => {
+                let lacks_salt = !self.is_upgraded && map.without_salt.contains(&named);
+                (
+                    "barred",
+                    is_barred || lacks_salt || map.replaced.contains(&named),
+                )
+            }
             AnswerSource::Computed(_) => ("stored", held.is_none() && !is_barred),
             other => panic!("{other:?}"),
         };
-        self.history
-            .push(format!("ask {named:?}, refresh {refresh}: {outcome}"));
+        self.history.push(format!(
+            "{case} asks {named:?}, refresh {refresh}: {outcome}"
+        ));
         assert!(is_right, "{:#?}", self.history);
 
         if outcome == "stored"
@@ -203,9 +276,10 @@ impl Trial {
     }
 
     async fn revoke(&mut self, key: Key) {
-        let Some((output, fingerprint, hash)) = self.take_served(key).await else {
+        let Some((output, fingerprint, hash)) = self.served(key).await else {
             return;
         };
+        self.map.served.remove(&key);
         self.history.push(format!("revoke {key:?}"));
         // A reinstatement takes along what was revoked for the same reason.
         let reason = format!("step {}", self.history.len());
@@ -227,7 +301,9 @@ impl Trial {
 
         // The fingerprint under an earlier key is never looked up, and may have another result.
         let is_current = self.client.fingerprint(&fields(key)).unwrap() == fingerprint;
-        let is_free = !self.map.served.contains_key(&key) && !self.map.retired.contains(&key.1);
+        let is_free = !self.map.served.contains_key(&key)
+            && !self.map.retired.contains(&key.1)
+            && !self.map.gone.contains(&hash);
         let outcome = self
             .client
             .reinstate(fingerprint, hash, REASON, committed());
@@ -247,17 +323,103 @@ impl Trial {
         }
     }
 
+    /// Erases an output by its fingerprint, and so its recipients' copies too.
     async fn erase(&mut self, key: Key) {
-        let Some((output, fingerprint, hash)) = self.take_served(key).await else {
+        let Some((words, fingerprint, hash)) = self.served(key).await else {
             return;
         };
         self.history.push(format!("erase {key:?}"));
+        for recipient in &mut self.recipients {
+            recipient.has_answer &= recipient.is_held || recipient.output != Some(hash);
+        }
+
+        if self
+            .run_erasure(&Subject::Fingerprint(fingerprint))
+            .await
+            .contains(&hash)
+        {
+            self.note_request(key, words, hash);
+        }
+    }
+
+    async fn erase_recipient(&mut self) {
+        let Some(recipient) = self
+            .recipients
+            .iter_mut()
+            .rev()
+            .take(8)
+            .choose(&mut self.rng)
+        else {
+            return;
+        };
+        recipient.has_answer &= recipient.is_held;
+        let case = recipient.case.clone();
+        let words = recipient.words.clone();
+        let key = recipient.key;
+        let output = recipient.output;
+        self.history.push(format!("erase {case}"));
+
+        let served = self.served(key).await.map(|(.., hash)| hash);
+        let erased = self.run_erasure(&case).await;
+        if let Some(hash) = output.filter(|hash| erased.contains(hash)) {
+            let kept = self.map.served.get(&key).cloned();
+            self.note_request(key, words, hash);
+            if served != Some(hash) {
+                self.map.served.extend(kept.map(|words| (key, words)));
+            }
+        }
+    }
+
+    /// Returns the digests that an erasure has taken.
+    async fn run_erasure(&self, subject: &Subject) -> Vec<[u8; 32]> {
+        self.client.await_committed().await.unwrap();
+        let erasure = self.client.erase_subject(subject, &[], REASON, "dpo");
+        let erased = erasure.await.unwrap().erased;
+        erased.iter().map(|value| value.digest).collect()
+    }
+
+    /// An erasure on request bars the bytes, which a provider never repeats.
+    fn note_request(&mut self, key: Key, words: String, hash: [u8; 32]) {
+        self.map.served.remove(&key);
+        self.map.gone.insert(hash);
+        if !words.starts_with(SAID) {
+            self.map.erased.insert((key, words));
+        }
+    }
+
+    /// Erases an output as a run of retention does.
+    async fn end_retention(&mut self, key: Key) {
+        let Some((words, fingerprint, hash)) = self.served(key).await else {
+            return;
+        };
         let subject = Subject::Fingerprint(fingerprint);
-        let erased = self
+        let reason = format!("{RETENTION_REASON}rule");
+        match self
             .client
-            .erase(&subject, hash, REASON, "dpo", committed());
-        erased.await.unwrap();
-        self.map.erased.insert((key, output));
+            .erase(&subject, hash, &reason, "dpo", committed())
+            .await
+        {
+            Err(error) if error.error_code() == Some(ErrorCode::LegalHold) => return,
+            erased => drop(erased.unwrap()),
+        }
+
+        self.history.push(format!("retention erases {key:?}"));
+        self.map.served.remove(&key);
+        self.map.gone.insert(hash);
+        if !self.is_upgraded {
+            self.map.without_salt.insert((key, words));
+        }
+    }
+
+    async fn hold(&mut self) {
+        if let Some(recipient) = self.recipients.last_mut() {
+            self.history.push(format!("hold {}", recipient.case));
+            self.client
+                .set_hold(&recipient.case, "legal", None)
+                .await
+                .unwrap();
+            recipient.is_held = true;
+        }
     }
 
     async fn retire_model(&mut self, version: u8) {
@@ -306,9 +468,9 @@ impl Trial {
         self.is_upgraded = true;
     }
 
-    /// Removes an output from the map, and returns it with its fingerprint and hash in the ledger.
-    async fn take_served(&mut self, key: Key) -> Option<(String, Fingerprint, [u8; 32])> {
-        let output = self.map.served.remove(&key)?;
+    /// Returns an output of the map, with its fingerprint and hash in the ledger.
+    async fn served(&self, key: Key) -> Option<(String, Fingerprint, [u8; 32])> {
+        let output = self.map.served.get(&key)?.clone();
         let fingerprint = self.client.fingerprint(&fields(key)).unwrap();
         let Lookup::Hit(hit) = self
             .client
@@ -319,11 +481,33 @@ impl Trial {
             panic!("{:#?}", self.history);
         };
 
-        let write = self.client.entry(hit.provenance().write_seq).await.unwrap();
+        let hash = self.output_of(hit.provenance().write_seq).await;
+        Some((output, fingerprint, hash))
+    }
+
+    async fn output_of(&self, write: Seq) -> [u8; 32] {
+        let write = self.client.entry(write).await.unwrap();
         let Body::Write(write) = write.entry.body else {
             panic!("{write:?}");
         };
-        Some((output, fingerprint, write.output_hash))
+        write.output_hash
+    }
+}
+
+fn as_output(words: &str, id: &str) -> String {
+    if !words.starts_with(SAID) {
+        return words.to_owned();
+    }
+    json!({"id": id, "choices": [{"message": {"content": words}}]}).to_string()
+}
+
+fn words_of(output: &[u8]) -> String {
+    match serde_json::from_slice::<Value>(output) {
+        Ok(response) => response["choices"][0]["message"]["content"]
+            .as_str()
+            .unwrap()
+            .to_owned(),
+        Err(_) => String::from_utf8(output.to_vec()).unwrap(),
     }
 }
 

@@ -307,6 +307,9 @@ fn empty_text(name: &str) -> &'static str {
         "cache" | "calls-by-hour" | "latency" => {
             "No model calls in this time range. The gateway records them."
         }
+        "not-cached" => {
+            "No record in this time range gives a reason. A gateway does with `cache_classifiers`."
+        }
         "completeness" => {
             "No gateway or buffered SDK has numbered a record more than ten minutes ago."
         }

@@ -1,4 +1,4 @@
-//! Finds cached answers, lists who was served one, and revokes it.
+//! Finds cached outputs, shows the words and the recipients of one, and revokes it.
 
 use std::collections::BTreeSet;
 
@@ -7,14 +7,15 @@ use askama::Template;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
-use candor_client::{ChangeOptions, Client, Delivery, Search};
+use candor_client::internal::{output_of, recipient_rows, recipients_of};
+use candor_client::{ChangeOptions, Client, Delivery, Moment, PastOutcome, Search};
 use candor_ledger::contents::is_export;
 use candor_ledger::entry::{Body, Entry, Model, Subject};
+use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::{Fingerprint, name_problem};
 use candor_ledger::ids::Seq;
 use candor_records::file::spreadsheet;
-use candor_records::schema::field;
-use candor_records::view::Record;
+use candor_records::transcript::{Content, role};
 use candor_runtime::now;
 use futures::future::try_join_all;
 use serde::Deserialize;
@@ -33,6 +34,9 @@ use crate::web::page::unit::{display_name, format_time};
 
 /// What the attempts of one lookup have in common: the caller and the request ID.
 const LOOKUP: &str = r#"concat(actor, substr(line, strpos(line, '"request_id":'), 50))"#;
+
+/// The digest in a write, a hit or a revocation.
+const OUTPUT: &str = r#"substr(line, strpos(line, '"output_hash":"sha3-256:') + 24, 64)"#;
 
 /// The number of answers in a list, and of events in a history.
 const LISTED_MAX: usize = 25;
@@ -72,6 +76,12 @@ pub(super) struct CachedAnswers {
 struct AnswerPage {
     outcome: Option<Outcome>,
     answer: CachedOutput,
+    /// What it says, or why that cannot be shown.
+    words: Result<String, String>,
+    /// Whether the address names a call that got none of the cached outputs.
+    is_of_other_call: bool,
+    /// The request's other outputs, newest first.
+    others: Vec<CachedOutput>,
     /// `None` if there are too many to list.
     served: Option<Table>,
     history: Vec<AnswerEvent>,
@@ -79,10 +89,11 @@ struct AnswerPage {
     as_of: String,
 }
 
-/// A fingerprint's latest output.
+/// One of a fingerprint's outputs, as its latest write has it.
 struct CachedOutput {
     fingerprint: String,
     write_seq: Seq,
+    version: u64,
     output: String,
     model: Model,
     case: Option<String>,
@@ -102,6 +113,12 @@ struct Usage {
     changed_state: Option<&'static str>,
 }
 
+/// SQL conditions for the results to examine, and for those of their outputs to list.
+struct Wanted {
+    results: String,
+    outputs: String,
+}
+
 struct AnswerEvent {
     seq: Seq,
     time: String,
@@ -115,6 +132,17 @@ pub(super) struct AnswerParams {
     #[serde(default)]
     pub(super) q: String,
     format: Option<String>,
+    /// A write, a hit or a call, for the output that it is about. Default: the latest output.
+    entry: Option<u64>,
+}
+
+impl Wanted {
+    fn all_outputs(results: String) -> Self {
+        Self {
+            results,
+            outputs: "TRUE".to_owned(),
+        }
+    }
 }
 
 impl CachedAnswers {
@@ -122,11 +150,11 @@ impl CachedAnswers {
     /// and the rest of the page does not, so a failure stays in this section.
     pub(super) async fn find(tables: &Tables, client: &Client, query: &str) -> Self {
         let lookup = async {
-            let condition = match query {
-                "" => "TRUE".to_owned(),
-                query => search_condition(client, query).await?,
+            let wanted = match query {
+                "" => Wanted::all_outputs("TRUE".to_owned()),
+                query => search(client, query).await?,
             };
-            CachedOutput::find(tables, client, &condition).await
+            CachedOutput::find(tables, client, &wanted).await
         };
         let (mut outputs, error) = match lookup.await {
             Ok(outputs) => (outputs, None),
@@ -160,35 +188,75 @@ pub(super) async fn page(
     let view = console.view().await?;
     let client = &user.client;
     let tables = &view.tables;
-    let hex = fingerprint.to_hex();
+
+    let mut output = None;
+    if let Some(seq) = params.entry {
+        let entry = client.entry(Seq(seq)).await?.entry;
+        let named = output_of(client, &entry).await?;
+        (_, output) = named
+            .filter(|(result, _)| *result == fingerprint)
+            .ok_or_else(not_found)?;
+    }
+    let is_of_other_call = params.entry.is_some() && output.is_none();
+
+    let all = Wanted::all_outputs(format!("subject = '{fingerprint}'"));
+    let (mut others, history) = tokio::try_join!(
+        CachedOutput::find(tables, client, &all),
+        history(tables, client, &all.results),
+    )?;
+    let answer = match output {
+        Some(output) => {
+            let outputs = format!("output = '{}'", hex::encode(output));
+            CachedOutput::find(tables, client, &Wanted { outputs, ..all })
+                .await?
+                .pop()
+        }
+        None => (!others.is_empty()).then(|| others.remove(0)),
+    };
+    let answer = answer.ok_or_else(not_found)?;
+    others.retain(|other| other.output != answer.output);
+    let output = hex::FromHex::from_hex(&answer.output)?;
 
     if params.format.is_some() {
-        let deliveries = client.recipients(fingerprint).await?;
-        let csv = spreadsheet::write(Delivery::COLUMNS, deliveries.iter().map(Delivery::to_row));
-        let name = format!("served-{hex:.12}.csv");
-        return Ok(file(csv, "text/csv; charset=utf-8", &name));
+        let mut deliveries = client.recipients(fingerprint).await?;
+        // The address of earlier releases lists all outputs.
+        if params.entry.is_some() {
+            deliveries = recipients_of(&deliveries, fingerprint, output);
+        }
+        let (heading, rows) = recipient_rows(&deliveries);
+        let name = format!("served-{}.csv", answer.short());
+        return Ok(file(
+            spreadsheet::write(heading, rows),
+            "text/csv; charset=utf-8",
+            &name,
+        ));
     }
 
-    let condition = format!("subject = '{fingerprint}'");
-    let (mut answers, history) = tokio::try_join!(
-        CachedOutput::find(tables, client, &condition),
-        history(tables, client, &condition),
-    )?;
-    let answer = answers.pop().ok_or_else(not_found)?;
-
     let mut served = None;
-    if answer.hits <= HITS_LISTED_MAX {
+    if others
+        .iter()
+        .chain([&answer])
+        .map(|output| output.hits)
+        .sum::<u64>()
+        <= HITS_LISTED_MAX
+    {
         let deliveries = match client.recipients(fingerprint).await {
             // It is `result-only`.
             Err(candor_client::Error::Field(_)) => Vec::new(),
             deliveries => deliveries?,
         };
-        served = Some(recipients_table(&deliveries, &hex));
+        served = Some(recipients_table(
+            &recipients_of(&deliveries, fingerprint, output),
+            &answer,
+        ));
     }
 
     let page = AnswerPage {
         outcome: done.outcome(&console, &user),
+        words: read_words(client, fingerprint, &answer).await,
+        is_of_other_call,
         answer,
+        others,
         served,
         history,
         guard: HiddenFields::new(&user),
@@ -197,7 +265,35 @@ pub(super) async fn page(
     Ok(render(&page)?.into_response())
 }
 
-fn recipients_table(deliveries: &[Delivery], fingerprint: &str) -> Table {
+/// Returns what an output says, or why that cannot be shown.
+async fn read_words(
+    client: &Client,
+    fingerprint: Fingerprint,
+    answer: &CachedOutput,
+) -> Result<String, String> {
+    if answer.state == "Erased" {
+        return Err("The output is erased.".to_owned());
+    }
+
+    let lookup = client
+        .get_as_of(fingerprint, Moment::After(answer.write_seq))
+        .await;
+    let lookup = lookup.map_err(|error| {
+        format!(
+            "The output cannot be read. {}",
+            describe_error(&error.into())
+        )
+    })?;
+    let PastOutcome::Value(value) = lookup.outcome() else {
+        return Err("The output is no longer stored.".to_owned());
+    };
+
+    let text = Content::new(role::ANSWER, &value.media_type, &value.bytes).answer_text();
+    let lines = text.lines().map(|line| escaped(line).to_string());
+    Ok(lines.collect::<Vec<_>>().join("\n"))
+}
+
+fn recipients_table(deliveries: &[Delivery], answer: &CachedOutput) -> Table {
     let to_row = |delivery: &Delivery| {
         vec![
             Cell {
@@ -238,7 +334,7 @@ fn recipients_table(deliveries: &[Delivery], fingerprint: &str) -> Table {
         heading: heading.map(str::to_owned).into(),
         rows: newest.map(to_row).collect(),
         count: deliveries.len(),
-        csv_url: Some(format!("/cached-answers/{fingerprint}?format=excel")),
+        csv_url: Some(format!("{}&format=excel", answer.url())),
         scope: None,
         empty: "Only the call that computed it: this result is never served.".to_owned(),
         controls: None,
@@ -298,9 +394,8 @@ pub(super) async fn revoke(
     submission.once(&console, &page, change).await
 }
 
-/// Returns an SQL condition for the answers that a text may mean. It contains only hex digits of
-/// that text.
-async fn search_condition(client: &Client, query: &str) -> anyhow::Result<String> {
+/// Returns the outputs that a text may mean. The conditions contain only hex digits of that text.
+async fn search(client: &Client, query: &str) -> anyhow::Result<Wanted> {
     ensure!(
         query.len() <= QUERY_BYTES_MAX,
         "The search is longer than {QUERY_BYTES_MAX} bytes."
@@ -325,33 +420,35 @@ async fn search_condition(client: &Client, query: &str) -> anyhow::Result<String
     }
 
     let pages = try_join_all(searches.iter().map(|search| client.find_in_case(search))).await?;
-    let fingerprints: BTreeSet<_> = pages
-        .iter()
-        .flat_map(|page| &page.entries)
-        .filter_map(|item| entry_fingerprint(&item.entry))
-        .collect();
-    let subjects: Vec<_> = fingerprints
-        .iter()
-        .map(|fingerprint| format!("'{fingerprint}'"))
-        .collect();
-    let mut conditions = vec!["FALSE".to_owned()];
-    if !subjects.is_empty() {
-        conditions.push(format!("subject IN ({})", subjects.join(", ")));
+    let entries = pages.iter().flat_map(|page| &page.entries);
+    let named = try_join_all(entries.map(|item| output_of(client, &item.entry))).await?;
+    let named: BTreeSet<_> = named.into_iter().flatten().collect();
+
+    let mut results = vec!["''".to_owned()];
+    let mut outputs = vec!["FALSE".to_owned()];
+    for (fingerprint, output) in named {
+        results.push(format!("'{fingerprint}'"));
+        outputs.push(match output {
+            Some(output) => format!(
+                "(subject = '{fingerprint}' AND output = '{}')",
+                hex::encode(output)
+            ),
+            None => format!("subject = '{fingerprint}'"),
+        });
     }
+    let mut results = format!("subject IN ({})", results.join(", "));
 
     let digits = query.rsplit(':').next().unwrap_or(query).to_lowercase();
     if digits.len() >= FINGERPRINT_DIGITS_MIN && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
     {
-        conditions.push(format!("subject LIKE 'fingerprint:sha3-256:{digits}%'"));
+        let has_prefix = format!("subject LIKE 'fingerprint:sha3-256:{digits}%'");
+        results = format!("{results} OR {has_prefix}");
+        outputs.push(has_prefix);
     }
-    Ok(conditions.join(" OR "))
-}
-
-fn entry_fingerprint(entry: &Entry) -> Option<Fingerprint> {
-    match &entry.subject {
-        Subject::Fingerprint(fingerprint) => Some(*fingerprint),
-        _ => Fingerprint::parse(Record::of(entry)?.get(field::FINGERPRINT)?).ok(),
-    }
+    Ok(Wanted {
+        results,
+        outputs: outputs.join(" OR "),
+    })
 }
 
 /// Reads entries from the nodes, which is quicker than scanning the replica's largest column.
@@ -409,28 +506,49 @@ async fn history(
 }
 
 impl CachedOutput {
-    /// Returns the newest answers that meet a condition: one more than a list shows.
-    async fn find(tables: &Tables, client: &Client, condition: &str) -> anyhow::Result<Vec<Self>> {
+    /// Returns the newest of the wanted outputs: one more than a list shows.
+    async fn find(tables: &Tables, client: &Client, wanted: &Wanted) -> anyhow::Result<Vec<Self>> {
+        let Wanted { results, outputs } = wanted;
         let sql = format!(
-            "SELECT MAX(CASE WHEN op = 'cache.write' THEN seq END) AS written,
-               COUNT(DISTINCT CASE WHEN op = 'cache.read_hit' THEN {LOOKUP} END) AS hits,
-               MAX(CASE WHEN op = 'cache.read_hit' THEN time END) AS last_hit,
-               MAX(CASE WHEN op = 'cache.revoke' THEN seq END) AS revoked,
-               MAX(CASE WHEN op = 'cache.reinstate' THEN seq END) AS reinstated,
-               MAX(CASE WHEN op = 'cache.supersede' THEN seq END) AS superseded
-             FROM entries WHERE ({condition}) AND (op IN {CHANGES} OR op = 'cache.read_hit')
-             GROUP BY subject HAVING written IS NOT NULL ORDER BY written DESC LIMIT {}",
+            "WITH events AS (
+               SELECT subject, {OUTPUT} AS output, op, seq, time, {LOOKUP} AS lookup
+               FROM entries WHERE ({results}) AND (op IN {CHANGES} OR op = 'cache.read_hit')
+             ), outputs AS (
+               SELECT subject, output, MAX(CASE WHEN op = 'cache.write' THEN seq END) AS written,
+                 COUNT(DISTINCT CASE WHEN op = 'cache.read_hit' THEN lookup END) AS hits,
+                 MAX(CASE WHEN op = 'cache.read_hit' THEN time END) AS last_hit,
+                 MAX(CASE WHEN op = 'cache.revoke' THEN seq END) AS revoked,
+                 MAX(CASE WHEN op IN ('cache.write', 'cache.reinstate') THEN seq END) AS started,
+                 MAX(CASE WHEN op = 'cache.supersede' THEN seq END) AS ended
+               FROM events GROUP BY subject, output
+             )
+             SELECT written, hits, last_hit, revoked, started, latest, superseded FROM (
+               SELECT *, MAX(started) OVER (PARTITION BY subject) AS latest,
+                 MAX(ended) OVER (PARTITION BY subject) AS superseded
+               FROM outputs
+             ) AS compared
+             WHERE written IS NOT NULL AND ({outputs}) ORDER BY written DESC LIMIT {}",
             LISTED_MAX + 1
         );
 
         let mut seqs = Vec::new();
         let mut rows = Vec::new();
-        let add = |row: [Option<&str>; 6]| {
-            let [written, hits, last_hit, revoked, reinstated, superseded] = row;
+        let add = |row: [Option<&str>; 7]| {
+            let [
+                written,
+                hits,
+                last_hit,
+                revoked,
+                started,
+                latest,
+                superseded,
+            ] = row;
             let written = count(written)?;
-            let revoked = count(revoked)?;
-            let change = if revoked > written.max(count(reinstated)?) {
+            let started = count(started)?;
+            let change = if count(revoked)? > started {
                 Some("Revoked")
+            } else if count(latest)? > started {
+                Some("Replaced")
             } else if count(superseded)? > written {
                 Some("Superseded")
             } else {
@@ -480,6 +598,7 @@ impl CachedOutput {
         Some(Self {
             fingerprint: fingerprint.to_hex(),
             write_seq: entry.seq,
+            version: write.version,
             output: hex::encode(write.output_hash),
             model: Model {
                 name: field(&["model_name", "computation_type"]),
@@ -540,6 +659,13 @@ impl CachedOutput {
             "Revoked" => "bad",
             _ => "neutral",
         }
+    }
+
+    fn url(&self) -> String {
+        format!(
+            "/cached-answers/{}?entry={}",
+            self.fingerprint, self.write_seq
+        )
     }
 
     /// Returns the first digits of the fingerprint.

@@ -30,6 +30,8 @@ struct CachePage {
     tiles: Vec<Tile>,
     charts: Vec<Chart>,
     savings: Savings,
+    /// `None` if no call gives a reason.
+    not_cached: Option<Table>,
     semantic: Vec<Table>,
     answers: CachedAnswers,
     as_of: String,
@@ -49,10 +51,11 @@ pub(super) async fn page(
     // An answer can be revoked whatever its model, and whenever it was stored.
     let unfiltered = console.view().await?;
     let answers = CachedAnswers::find(&unfiltered.tables, &user.client, search.q.trim());
-    let (figures, choices, savings, answers) = tokio::try_join!(
+    let (figures, choices, savings, not_cached, answers) = tokio::try_join!(
         Figures::load(&view, &frame.range),
         view.filter.choices(&view.tables),
         Savings::load(&console, &view, &user),
+        view.table("not-cached"),
         answers.map(anyhow::Ok),
     )?;
 
@@ -64,6 +67,7 @@ pub(super) async fn page(
         tiles,
         charts: vec![figures.hit_rate_chart(), figures.hits_chart()],
         savings,
+        not_cached: is_shown(&not_cached).then_some(not_cached),
         semantic: semantic_tables(&view, &figures).await?,
         answers,
         as_of: view.snapshot.as_of(),
@@ -80,12 +84,14 @@ async fn semantic_tables(view: &View, figures: &Figures) -> anyhow::Result<Vec<T
     }
 
     let mut tables = try_join_all(SEMANTIC_QUERIES.map(|name| view.table(name))).await?;
-    let is_filtered = |table: &Table| {
-        table
-            .controls
-            .iter()
-            .any(|controls| !controls.filter.is_empty())
-    };
-    tables.retain(|table| !table.rows.is_empty() || is_filtered(table));
+    tables.retain(is_shown);
     Ok(tables)
+}
+
+fn is_shown(table: &Table) -> bool {
+    let is_filtered = table
+        .controls
+        .iter()
+        .any(|controls| !controls.filter.is_empty());
+    !table.rows.is_empty() || is_filtered
 }

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::ops::Add as _;
 use std::sync::Arc;
 
 use anyhow::ensure;
@@ -140,7 +141,7 @@ impl Savings {
             let compare = |before| change(Unit::Money, &self.currency, amount, select(before));
             Tile {
                 label,
-                value: amount.map_or_else(|| "Unknown".to_owned(), |amount| self.money(amount)),
+                value: self.money(amount),
                 note: note.to_owned(),
                 change: self.previous.as_ref().map(compare),
                 path: "/cache",
@@ -152,8 +153,11 @@ impl Savings {
         ]
     }
 
-    fn money(&self, amount: f64) -> String {
-        money(amount, &self.currency)
+    fn money(&self, amount: Option<f64>) -> String {
+        amount.map_or_else(
+            || "Unknown".to_owned(),
+            |amount| money(amount, &self.currency),
+        )
     }
 }
 
@@ -294,16 +298,26 @@ impl ModelUsage {
         display_name(self.model.as_deref().unwrap_or("(no model named)"))
     }
 
-    /// Returns what was paid and what was saved, unless the model has no price at all.
-    fn amounts(&self) -> Option<[f64; 2]> {
-        match (self.price, self.recorded) {
-            (Some(price), _) => Some([price.cost(self.bought), price.cost(self.avoided)]),
-            (None, [None, None]) => None,
-            (None, recorded) => Some(recorded.map(Option::unwrap_or_default)),
-        }
+    /// Returns what was paid and what was saved, unless the model has no price at all. Each is unknown
+    /// if none of its calls can be valued.
+    fn amounts(&self) -> Option<[Option<f64>; 2]> {
+        let value = |price: Price, tokens| has_any(tokens).then(|| price.cost(tokens));
+        let [paid, saved] = match (self.price, self.recorded) {
+            (Some(price), _) => [value(price, self.bought), value(price, self.avoided)],
+            (None, [None, None]) => return None,
+            (None, recorded) => recorded,
+        };
+        let or_nothing = |amount: Option<f64>, calls| amount.or((calls == 0).then_some(0.0));
+        Some([
+            or_nothing(paid, self.calls - self.hits),
+            or_nothing(saved, self.hits),
+        ])
     }
 
     fn avoided_tokens(&self) -> String {
+        if self.hits > 0 && !has_any(self.avoided) {
+            return "Unknown".to_owned();
+        }
         let text = format!("{:.0}", self.avoided.iter().sum::<f64>());
         text.parse::<u64>().map_or(text, format_thousands)
     }
@@ -318,8 +332,8 @@ impl SavingsTotal {
         let mut total = Self::default();
         for row in rows {
             if let Some([paid, saved]) = row.amounts() {
-                *total.paid.get_or_insert(0.0) += paid;
-                *total.saved.get_or_insert(0.0) += saved;
+                total.paid = total.paid.into_iter().chain(paid).reduce(f64::add);
+                total.saved = total.saved.into_iter().chain(saved).reduce(f64::add);
                 total.uncounted += row.uncounted;
             } else {
                 let hits = pluralize(row.hits, "hit");
@@ -328,6 +342,10 @@ impl SavingsTotal {
         }
         total
     }
+}
+
+fn has_any(tokens: [f64; 2]) -> bool {
+    tokens.iter().any(|count| *count > 0.0)
 }
 
 fn percent(part: u64, whole: u64) -> String {

@@ -27,10 +27,11 @@ const INPUT_PARTS: [&str; 6] = [
 
 /// The members that the message of a cacheable response may have: text, and reasoning under the
 /// names that different servers use.
-const HARMLESS_MEMBERS: [&str; 10] = [
+const HARMLESS_MEMBERS: [&str; 12] = [
     "channel",
     "content",
     "extra_content",
+    "function_call",
     "index",
     "name",
     "reasoning",
@@ -38,6 +39,7 @@ const HARMLESS_MEMBERS: [&str; 10] = [
     "reasoning_details",
     "role",
     "thinking_blocks",
+    "tool_calls",
 ];
 
 pub(super) fn read_request(operation: Operation, body: &Value) -> RequestFacts {

@@ -14,7 +14,7 @@ mod tool_calls;
 use axum::http::{HeaderMap, Method};
 use serde_json::{Value, json};
 
-use super::{Api, ParsedRequest, ParsedResponse};
+use super::{Api, Expected, ParsedRequest, ParsedResponse};
 use crate::config::CacheMode;
 
 const CHAT: &str = "/v1/chat/completions";

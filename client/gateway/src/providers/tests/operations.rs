@@ -145,7 +145,10 @@ fn a_documented_finish_reason_is_not_taken_for_a_cut_response() {
     ] {
         let parsed = buffered(CHAT, completion(json!({"content": "Hi"}), reason));
         assert_eq!(parsed.ending(), expected);
-        assert!(parsed.check_cacheable().is_err(), "{reason}");
+        assert!(
+            parsed.check_cacheable(Expected::default()).is_err(),
+            "{reason}"
+        );
     }
 }
 

@@ -10,7 +10,10 @@ fn assert_failures(cases: &[(ParsedResponse, &str)]) {
     for (index, (response, error_type)) in cases.iter().enumerate() {
         let expected = Ending::Failed((*error_type).to_owned());
         assert_eq!(response.ending(), expected, "case {index}");
-        assert!(response.check_cacheable().is_err(), "case {index}");
+        assert!(
+            response.check_cacheable(Expected::default()).is_err(),
+            "case {index}"
+        );
     }
 }
 
@@ -228,7 +231,7 @@ fn half_a_response_is_incomplete() {
     for (index, response) in cases.iter().enumerate() {
         assert_eq!(response.ending(), Ending::Incomplete, "case {index}");
         assert_eq!(
-            response.check_cacheable(),
+            response.check_cacheable(Expected::default()),
             Err("incomplete"),
             "case {index}"
         );
@@ -248,7 +251,10 @@ fn responses_without_a_finish_reason_can_be_complete() {
         buffered("/v1/rerank", json!({"results": [], "error": null})),
     ] {
         assert_eq!(response.ending(), Ending::Complete, "{response:?}");
-        assert!(response.check_cacheable().is_err(), "{response:?}");
+        assert!(
+            response.check_cacheable(Expected::default()).is_err(),
+            "{response:?}"
+        );
     }
 }
 
@@ -317,7 +323,11 @@ fn only_finished_responses_of_known_types_are_cacheable() {
     ];
     for (index, (response, expected)) in cases.iter().enumerate() {
         assert_eq!(response.ending(), Ending::Complete, "case {index}");
-        assert_eq!(response.check_cacheable(), *expected, "case {index}");
+        assert_eq!(
+            response.check_cacheable(Expected::default()),
+            *expected,
+            "case {index}"
+        );
     }
 }
 
@@ -331,7 +341,7 @@ fn azures_empty_first_chunk_names_nothing() {
     let annotation =
         json!({"id": "", "model": "", "choices": [{"index": 0, "content_filter_results": {}}]});
     let response = streamed(AZURE, &[first, text, annotation, done()]);
-    assert_eq!(response.check_cacheable(), Ok(()));
+    assert_eq!(response.check_cacheable(Expected::default()), Ok(()));
     let names = [response.id, response.model, response.system_fingerprint];
     assert_eq!(names.map(Option::unwrap), ["c-1", "m-1", "fp_1"]);
 }
@@ -490,7 +500,10 @@ fn each_stream_format_is_relayed_unchanged_and_gives_its_text() {
             "{path}"
         );
         assert_eq!(
-            (response.text(), response.check_cacheable()),
+            (
+                response.text(),
+                response.check_cacheable(Expected::default())
+            ),
             (Some("hello"), Ok(())),
             "{path}"
         );

@@ -5,7 +5,7 @@ use super::*;
 use crate::providers::ToolResult;
 
 fn calls(response: &ParsedResponse) -> Vec<[&str; 3]> {
-    assert!(response.check_cacheable().is_err());
+    assert!(response.check_cacheable(Expected::default()).is_err());
     let calls = response.tool_calls.iter();
     calls
         .map(|call| [&call.id, &call.name, &call.arguments].map(String::as_str))
@@ -175,7 +175,10 @@ fn tools_that_the_provider_runs_come_with_their_result() {
             "code_execution",
         ),
     ] {
-        assert_eq!(response.check_cacheable(), Err("has tool calls"));
+        assert_eq!(
+            response.check_cacheable(Expected::default()),
+            Err("has tool calls")
+        );
         let found: Vec<_> = response
             .tool_calls
             .iter()

@@ -2,9 +2,13 @@
 
 use askama::Template;
 use candor_client::{Chapter, Story};
+use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;
+use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
+use candor_records::schema::{RecordKind, field};
 use candor_records::timeline;
+use candor_records::view::Record;
 
 use super::trails::omitted_reads;
 use crate::internal_records::is_internal;
@@ -35,8 +39,16 @@ const DEPTH_MAX: usize = 5;
 #[template(path = "timeline.html")]
 pub(super) struct Timeline {
     sections: Vec<TimelineSection>,
+    cached: Vec<CachedCall>,
     /// What the proofs of the entries show, and what they do not.
     verification: String,
+}
+
+/// A call whose answer is a cached output.
+struct CachedCall {
+    seq: Seq,
+    fingerprint: String,
+    is_hit: bool,
 }
 
 struct TimelineSection {
@@ -88,12 +100,19 @@ impl Timeline {
         }
         Self {
             sections: chapters.into_iter().map(section).collect(),
+            cached: story
+                .trail
+                .entries
+                .iter()
+                .filter_map(|event| CachedCall::of(&event.entry))
+                .collect(),
             verification: verification.join("\n"),
         }
     }
 
     /// Leaves out the steps of the entries that fail a test.
     pub(super) fn retain(&mut self, is_shown: impl Fn(Seq) -> bool) {
+        self.cached.retain(|call| is_shown(call.seq));
         for section in &mut self.sections {
             section.steps.retain(|step| is_shown(step.seq));
         }
@@ -107,6 +126,22 @@ impl Timeline {
             .flat_map(|section| &section.steps)
             .map(|step| (step.seq, &*step.headline, &*step.time))
             .collect()
+    }
+}
+
+impl CachedCall {
+    fn of(entry: &Entry) -> Option<Self> {
+        let call = Record::of(entry)?;
+        if !call.is_a(RecordKind::Inference) || call.has(field::CANDOR_UNCACHED) {
+            return None;
+        }
+        Some(Self {
+            seq: entry.seq,
+            fingerprint: Fingerprint::parse(call.get(field::FINGERPRINT)?)
+                .ok()?
+                .to_hex(),
+            is_hit: call.has(field::READ_SEQ),
+        })
     }
 }
 
