@@ -650,11 +650,9 @@ class Neighbours(WithModel):
             client.get_or_compute(fields, customer.say, 3600, **options)
 
         client.set_hold("claim-bo", approver="legal")
-        self.assertEqual(client.erase_person("anna", **ORDER).status, "incomplete")
-        output = customer.read_output(client.fingerprint(fields))
-        self.assertEqual(set(WORD.findall(output)), customer.words)
-        client.lift_hold("claim-bo", approver="legal")
         self.assertEqual(client.erase_person("anna", **ORDER).status, "complete")
+        self.assertEqual(WORD.findall(customer.read_output("claim-anna")), [])
+        self.assertEqual(set(WORD.findall(customer.read_output("claim-bo"))), customer.words)
 
     def check_a_case_that_is_filed_again_is_the_new_persons(self, customer, client):
         wrong = client.add(customer.id, {**customer.decision(), "person": "olga"})

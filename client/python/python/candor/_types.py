@@ -57,7 +57,9 @@ def restore_result(data: Any, compute: Callable[..., object]) -> Any:
     while isinstance(compute, functools.partial):
         compute = compute.func
     function = inspect.unwrap(compute)
-    if not (inspect.isfunction(function) or inspect.ismethod(function)):
+    if inspect.ismethod(function):
+        function = function.__func__
+    if not inspect.isfunction(function):
         return data
 
     # The annotation may name a class that is local to the enclosing function.
