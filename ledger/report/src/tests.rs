@@ -49,7 +49,7 @@ const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("schemas/json/inference-1.json", "75d95b2ee166"),
     ("records/src/case.rs", "8ac90ac598a3"),
     ("records/src/lifecycle.rs", "d1e1ead39ce9"),
-    ("records/src/mandate", "f946e4187689"),
+    ("records/src/mandate", "6621b760c36d"),
     ("records/src/retraction.rs", "6e950c6b6859"),
     ("records/src/review.rs", "7a35e34199f8"),
     ("records/src/schema/types.rs", "4fd523833fab"),

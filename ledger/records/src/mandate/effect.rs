@@ -7,11 +7,12 @@ use candor_ledger::ids::Seq;
 use super::approvals::Approvals;
 use super::outcomes::agrees;
 use super::reading::Reading;
+use super::rules::Rule;
 use crate::case::Case;
 use crate::label::Label;
 use crate::schema::{RecordKind, field};
 use crate::trials::{self, outcome_action};
-use crate::view::{Record, Revision};
+use crate::view::Record;
 
 /// What the outcomes of a case show of the result that stands.
 #[derive(Clone, Debug)]
@@ -34,7 +35,7 @@ impl Approvals {
     /// Returns the trials among a case's records that took no effect. A version on trial seldom has
     /// a mandate, so those of the case's other decisions tell what its outcomes mean too.
     pub(super) fn without_effect(&self, records: &[Record<'_>]) -> BTreeSet<Seq> {
-        if self.revision() < Revision::V5 || !records.iter().any(|record| record.is_trial()) {
+        if !self.revision().has(Rule::Trials) || !records.iter().any(|record| record.is_trial()) {
             return BTreeSet::new();
         }
 

@@ -29,6 +29,7 @@ mod preview;
 mod reading;
 mod reference;
 mod requirements;
+pub(crate) mod rules;
 #[cfg(test)]
 mod tests;
 mod tools;

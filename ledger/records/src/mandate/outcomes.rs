@@ -13,11 +13,12 @@ use super::judgement::Answer::{self, No, NotEvidenced};
 use super::judgement::Finding;
 use super::judgement::Question::WithinBounds;
 use super::outcome_map::{carries_out, has_map};
+use super::rules::Rule;
 use super::uses::{ModelUse, all_deciders, mandates_by_entry};
 use crate::label::Label;
 use crate::review::{self, Review, ReviewAction};
 use crate::schema::{RecordKind, field};
-use crate::view::{Record, Revision, is_not_after, value_text};
+use crate::view::{Record, is_not_after, value_text};
 
 mod progress;
 
@@ -66,7 +67,7 @@ pub(super) fn objections(
     approvals: &Approvals,
 ) -> Vec<Finding> {
     let reviews = review::collect(records.iter().copied());
-    let follows_result = approvals.revision() >= Revision::V5;
+    let follows_result = approvals.revision().has(Rule::OutcomesFollowResults);
     if uses.is_empty() || (reviews.is_empty() && !follows_result) {
         return Vec::new();
     }

@@ -8,6 +8,7 @@ use super::approvals::Approvals;
 use super::due::is_in_order;
 use super::evidence::Evidence;
 use super::reading::Reading;
+use super::rules::Rule;
 use super::uses::{ModelUse, uses};
 use super::{deadline, with_allowance};
 use crate::case::Case;
@@ -107,7 +108,7 @@ impl<'e> Case<'e> {
 
             for mut required in required_for(*record, model_use) {
                 let found = evidence.for_use(&required.kind, *record, None, Reading::Stated);
-                let is_of_day = approvals.revision() >= Revision::V4
+                let is_of_day = approvals.revision().has(Rule::OutcomesOfTheDay)
                     && required.kind == RecordKind::Outcome
                     && evidence.has_outcome_of_day(*record, None);
                 if is_of_day

@@ -12,6 +12,7 @@ use crate::mandate::approvals::Approvals;
 use crate::mandate::approvals::duties::{Author, Standing};
 use crate::mandate::judgement::Answer::Yes;
 use crate::mandate::judgement::Finding;
+use crate::mandate::rules::Rule;
 use crate::retraction::{self, Retraction};
 use crate::view::{Record, Revision};
 
@@ -24,7 +25,7 @@ pub fn rests_on_retraction(
     approvers: &[String],
 ) -> bool {
     let end = Micros(u64::MAX);
-    revision >= Revision::V3
+    revision.has(Rule::OwnRetractions)
         && (!retracted_violations_under(revision, case, approvals, approvers, end).is_empty()
             || own_retraction(revision, case, approvals, approvers).is_some())
 }
@@ -37,7 +38,7 @@ pub(super) fn own_retraction(
     approvals: &Approvals,
     approvers: &[String],
 ) -> Option<Finding> {
-    if revision < Revision::V3 {
+    if !revision.has(Rule::OwnRetractions) {
         return None;
     }
 

@@ -14,10 +14,11 @@ use crate::mandate::judgement::Answer::{No, NotEvidenced, Yes};
 use crate::mandate::judgement::Question::{Authorised, WithinBounds};
 use crate::mandate::judgement::{Finding, Question};
 use crate::mandate::reading::Reading;
+use crate::mandate::rules::Rule;
 use crate::mandate::uses::ModelUse;
 use crate::review::{self, Review};
 use crate::schema::{RecordKind, field};
-use crate::view::{Record, Revision};
+use crate::view::Record;
 
 /// A rule on who may review.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,7 +93,10 @@ impl<'a> Judge<'a> {
         // An earlier use has raised them all. But reports before revision 3 repeat them whenever
         // another approval has come between.
         let seq = record.entry.seq;
-        let scope = (self.revision >= Revision::V3).then_some(approval);
+        let scope = self
+            .revision
+            .has(Rule::ReviewerObjectionsOnce)
+            .then_some(approval);
         let last = checks.last.insert((rule, scope), (approval, seq));
         if last.is_some_and(|(terms, model_use)| terms == approval && model_use < seq) {
             return;
@@ -106,7 +110,7 @@ impl<'a> Judge<'a> {
     }
 
     fn review_standing(&self, review: Record<'_>, model_use: Record<'_>) -> Standing {
-        if self.revision < Revision::V3 {
+        if !self.revision.has(Rule::SeparateDuties) {
             return Standing::Independent;
         }
         let author = Author::of(review);
@@ -148,7 +152,7 @@ impl<'a> Judge<'a> {
         let record = model_use.record;
         let mut is_requested = review::is_requested(record);
         let mut is_stated = Review::stated_in(record).is_some();
-        if self.revision < Revision::V3 {
+        if !self.revision.has(Rule::ReviewsAreRead) {
             is_requested = record.get(field::REVIEW_REQUIRED) == Some(true);
             is_stated = record.get(field::REVIEWED) == Some(true);
         }
@@ -180,7 +184,7 @@ impl<'a> Judge<'a> {
     /// schema, may mean that nobody looked.
     pub(super) fn check_readable_review(&mut self, question: Question, record: Record<'a>) {
         let reviews = self.reviews_after(record, None);
-        if self.revision >= Revision::V3 && reviews.into_iter().all(is_unreadable) {
+        if self.revision.has(Rule::ReviewsAreRead) && reviews.into_iter().all(is_unreadable) {
             let reason = "the review states an unknown action";
             self.add(question, NotEvidenced, record, &[], reason);
         }

@@ -1,0 +1,77 @@
+//! The differences between the judges of the layouts, each under a name.
+//!
+//! A stored report is verified by the rules of its layout, so a released row never changes.
+
+use crate::view::Revision;
+
+/// A rule that only some revisions of the judge have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rule {
+    /// A stated time gives no "yes", and each use is held to its own mandate.
+    StatedTimesProveNothing,
+    /// Retracted records are not judged.
+    Retractions,
+
+    /// What speaks for a use needs an entitled actor who did not decide.
+    SeparateDuties,
+    /// A reviewer is held to the mandate's results, and a stop forbids acting.
+    Interventions,
+    /// A decision states its review in any of its fields, and an unknown action is no review.
+    ReviewsAreRead,
+    /// A decider's retraction of an open case gives no "yes".
+    OwnRetractions,
+    /// An objection to a reviewer is raised once for each approval.
+    ReviewerObjectionsOnce,
+
+    /// A term that nobody stated is not required.
+    UnstatedTermsNotRequired,
+    /// A "yes" names the bounds that were met.
+    BoundsAreNamed,
+    /// An import without a time gives at best "as stated afterwards".
+    UndatedImports,
+    /// An outcome may state only the day of its decision.
+    OutcomesOfTheDay,
+    /// An outcome must agree with the review before it.
+    OutcomesAreCompared,
+
+    /// Outcomes are followed until one carries a result out, with or without a review.
+    OutcomesFollowResults,
+    /// A use from `shadow` or `staging` is a trial.
+    Trials,
+    /// A value that became erasable is not missing, and hides no failure.
+    ErasableIsPresent,
+    /// Each model that had a share in a call needs an approval.
+    FurtherModels,
+    /// The caller for whom the gateway vouches is the decider.
+    CallerDecides,
+}
+
+impl Rule {
+    /// Returns the revision that added the rule.
+    fn since(self) -> Revision {
+        match self {
+            Self::StatedTimesProveNothing | Self::Retractions => Revision::V2,
+            Self::SeparateDuties
+            | Self::Interventions
+            | Self::ReviewsAreRead
+            | Self::OwnRetractions
+            | Self::ReviewerObjectionsOnce => Revision::V3,
+            Self::UnstatedTermsNotRequired
+            | Self::BoundsAreNamed
+            | Self::UndatedImports
+            | Self::OutcomesOfTheDay
+            | Self::OutcomesAreCompared => Revision::V4,
+            Self::OutcomesFollowResults
+            | Self::Trials
+            | Self::ErasableIsPresent
+            | Self::FurtherModels
+            | Self::CallerDecides => Revision::V5,
+        }
+    }
+}
+
+impl Revision {
+    pub(crate) fn has(self, rule: Rule) -> bool {
+        self >= rule.since()
+    }
+}
