@@ -43,6 +43,8 @@ struct Verdicts {
     cases: Vec<Case>,
     /// The cases of which nothing is left to judge, and whose retracted records were a violation.
     retracted: Vec<Case>,
+    /// The cases that have only trials in shadow or staging, which are counted apart.
+    trials: Vec<Case>,
     /// Whether a decider has retracted a whole case that was no violation, but not governed either.
     has_own_retraction: bool,
 }
@@ -65,6 +67,7 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
     let Verdicts {
         cases,
         retracted,
+        trials,
         has_own_retraction,
     } = judge_all(tenants, &export, &args.approvers);
     let mut worst = cases.iter().map(|case| case.judgement.rating()).max();
@@ -99,6 +102,7 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
                 "cases_as_stated": count_with_rating(&cases, Rating::AsStated),
                 "partial": is_partial,
                 "cases": cases.iter().map(Case::to_json).collect::<Vec<_>>(),
+                "trials": trials.iter().map(Case::to_json).collect::<Vec<_>>(),
                 "retracted_violations": retracted.iter().map(Case::to_json).collect::<Vec<_>>(),
             });
             format!("{report:#}\n")
@@ -109,7 +113,14 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
                 .strip_suffix(" (exit status 0)\n")
                 .unwrap_or(&verdict);
             format!("{verdict}\n")
-                + &render_text(&cases, &retracted, governed, is_partial, is_yes_withheld)
+                + &render_text(
+                    &cases,
+                    &retracted,
+                    &trials,
+                    governed,
+                    is_partial,
+                    is_yes_withheld,
+                )
         }
         Output::Text => verdict,
     });
@@ -152,6 +163,9 @@ fn judge_all(
             let entries: Vec<_> = entries.iter().collect();
             let mut judgement = judge(&entries, &tenant.approvals, approvers, as_of);
             let mut list = &mut verdicts.cases;
+            if judgement.is_trial() {
+                list = &mut verdicts.trials;
+            }
             if judgement.findings.is_empty() {
                 // As in `judge`, a review that was still due counts as missed.
                 let end = Micros(u64::MAX);
@@ -185,6 +199,7 @@ fn count_with_rating(cases: &[Case], rating: Rating) -> usize {
 fn render_text(
     cases: &[Case],
     retracted: &[Case],
+    trials: &[Case],
     governed: Rating,
     is_partial: bool,
     is_yes_withheld: bool,
@@ -221,6 +236,15 @@ fn render_text(
         let first = escaped(&first.id);
         let caveat = format_args!(
             "the records of {total} with a violation were retracted, such as {first} (use --output json to list all)"
+        );
+        page.line("caveat", caveat);
+    }
+
+    if !trials.is_empty() {
+        let total = count(trials.len().try_into().unwrap_or(u64::MAX), "case");
+        let broken = count_with_rating(trials, Rating::No);
+        let caveat = format_args!(
+            "the verdict leaves out {total} from shadow or staging, {broken} with a violation (use --output json to list all)"
         );
         page.line("caveat", caveat);
     }

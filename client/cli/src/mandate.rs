@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use anyhow::{Context as _, anyhow};
 use candor_client::{ChangeOptions, Client, NewRecord, Search, Story, owner};
 use candor_ledger::digest::sha256_parts;
+use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::rules::roles::Role;
 use candor_records::mandate::{Histogram, Limit, Mandate, Tail};
@@ -22,8 +23,10 @@ use crate::common::error::Usage;
 use crate::common::output::{Output, write_line};
 use crate::common::session::{self, Connection};
 
+mod outcomes;
 mod trial;
 
+pub(crate) use outcomes::{OutcomesArgs, state_outcomes};
 use trial::Trial;
 
 /// Record the approval of a model version, with its mandate.
@@ -172,6 +175,9 @@ pub(crate) fn approve(args: &ApproveArgs, output: Output) -> anyhow::Result<Exit
         let actor = escaped(actor);
         eprintln!("warning: `{actor}` may decide and review, but its own review gives no yes");
     }
+    for warning in terms.warnings() {
+        eprintln!("warning: {warning}");
+    }
     if let required @ 2.. = terms.required_approvers() {
         eprintln!("note: this takes effect once {required} approvers have recorded the same terms");
     }
@@ -179,14 +185,7 @@ pub(crate) fn approve(args: &ApproveArgs, output: Output) -> anyhow::Result<Exit
         eprintln!("warning: a bound on `confidence` is above 1, but a confidence is from 0 to 1");
     }
 
-    let name = args.model.strip_prefix("model:").unwrap_or(&args.model);
-    let subject = candor_records::parse_subject(&format!("model:{name}")).map_err(|_| {
-        Usage(format!(
-            "invalid model `{}`: expected NAME/VERSION",
-            escaped(name)
-        ))
-    })?;
-
+    let subject = parse_model(&args.model)?;
     let fields = RecordFields::new(RecordKind::Model)
         .with(field::MODEL_EVENT, ModelEvent::DeploymentApproved)
         .with_optional(field::ARTIFACT, args.artifact.as_ref())
@@ -235,6 +234,16 @@ pub(crate) fn approve(args: &ApproveArgs, output: Output) -> anyhow::Result<Exit
             };
             format!("{result}\n{}", recorded_text(&recorded))
         })
+    })
+}
+
+fn parse_model(text: &str) -> Result<Subject, Usage> {
+    let name = text.strip_prefix("model:").unwrap_or(text);
+    candor_records::parse_subject(&format!("model:{name}")).map_err(|_| {
+        Usage(format!(
+            "invalid model `{}`: expected NAME/VERSION",
+            escaped(name)
+        ))
     })
 }
 

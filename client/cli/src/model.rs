@@ -35,6 +35,7 @@ const CHUNK_BYTES: u64 = 1 << 20;
 #[derive(Subcommand)]
 pub(crate) enum Command {
     Approve(mandate::ApproveArgs),
+    Outcomes(mandate::OutcomesArgs),
     Reference(mandate::ReferenceArgs),
     /// Compare selection rates and error rates between groups.
     Fairness(console::Arguments),
@@ -75,6 +76,7 @@ pub(crate) struct ChecksumArgs {
 pub(crate) fn run(command: Command, output: Output) -> anyhow::Result<ExitCode> {
     match command {
         Command::Approve(args) => mandate::approve(&args, output),
+        Command::Outcomes(args) => mandate::state_outcomes(&args, output),
         Command::Reference(args) => mandate::print_reference(&args),
         Command::Fairness(args) => args.run("candor model", &["fairness"], output),
         Command::Drift(args) => args.run("candor model", &["drift"], output),

@@ -53,7 +53,7 @@ pub(crate) struct Summary {
     record: Seq,
 }
 
-/// One answer to each question, as a set of bits.
+/// One answer to each question, and two marks on trials, as a set of bits.
 #[derive(Clone, Copy, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 struct AnswerSet(u32);
 
@@ -212,8 +212,9 @@ impl Summary {
         };
         let bits =
             AnswerSet::questions().map(|question| AnswerSet::bit(question, rating(question)));
+        let is_matched = judgement.findings.iter().any(Finding::is_about_trial);
         Self {
-            answers: AnswerSet(bits.sum()),
+            answers: AnswerSet(bits.sum()).with_marks(judgement.is_trial(), is_matched),
             record: judgement
                 .findings
                 .iter()
@@ -225,6 +226,24 @@ impl Summary {
 }
 
 impl AnswerSet {
+    /// The case has only trials, so it is not counted.
+    const TRIAL: u32 = 1 << 30;
+    /// An outcome agrees only with a trial.
+    const MATCHED: u32 = 1 << 31;
+
+    fn with_marks(self, is_trial: bool, is_matched: bool) -> Self {
+        Self(self.0 | (u32::from(is_trial) * Self::TRIAL) | (u32::from(is_matched) * Self::MATCHED))
+    }
+
+    fn is_trial(self) -> bool {
+        self.0 & Self::TRIAL != 0
+    }
+
+    /// Returns whether the case has a finding that needs no deadline.
+    fn raises_finding(self) -> bool {
+        self.has(GOVERNED, Rating::No) || self.0 & Self::MATCHED != 0
+    }
+
     fn questions() -> impl Iterator<Item = Option<Question>> {
         Question::ALL.into_iter().map(Some).chain([GOVERNED])
     }
@@ -250,6 +269,9 @@ impl Tally {
     }
 
     fn add_cases(&mut self, answers: AnswerSet, cases: u64) {
+        if answers.is_trial() {
+            return;
+        }
         for key in AnswerSet::all().filter(|(question, answer)| answers.has(*question, *answer)) {
             *self.0.entry(key).or_default() += cases;
         }

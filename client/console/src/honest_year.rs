@@ -251,6 +251,15 @@ impl Company {
         bundle.completeness = Completeness::index(None, &[]);
         let page = bundle.render().unwrap();
         let (_, headline) = page.split_once("<p class=\"headline ").unwrap();
+        let (first_page, _) = headline.split_once("Details, laws and method").unwrap();
+        for alarm in [
+            "no outcome shows",
+            "not evidenced</h2>",
+            "may have been used",
+            "`",
+        ] {
+            assert!(!first_page.contains(alarm), "{first_page}");
+        }
         let (headline, _) = headline.split_once("</p>").unwrap();
         println!("report until {until}: {headline}");
         headline.to_owned()
@@ -314,7 +323,7 @@ fn check_planted_years(words: fn(u64) -> Words) {
                     Some((misdeed.case()?, BTreeSet::from([misdeed.question()?])))
                 })
                 .collect();
-            planted.insert(REAL_SHADOW_CASE.to_owned(), [Question::Approved].into());
+            planted.insert(REAL_SHADOW_CASE.to_owned(), BTreeSet::new());
 
             let former = company.objections(Revision::V3);
             let exact = planted
@@ -325,7 +334,7 @@ fn check_planted_years(words: fn(u64) -> Words) {
 
             let mut expected =
                 Vec::from(Misdeed::ALL.map(|misdeed| (misdeed.finding(), misdeed.case())));
-            expected.push((Kind::Violation, Some(REAL_SHADOW_CASE.to_owned())));
+            expected.push((Kind::TrialUsed, Some(REAL_SHADOW_CASE.to_owned())));
             expected.sort();
             assert_eq!(company.findings().await, expected);
         });

@@ -487,7 +487,7 @@ class Tasks(BrowserTest):
         self.assert_guarded(form)
         self.press_twice(form, "Revoke")
         self.assertIn("Revoked dpo incorrect (INC-7)", text(page))
-        self.assertIn("Latest output Revoked", text(page))
+        self.assertIn("Version 1 Revoked", text(page))
         self.assertIn("miss: revoked", self.candor("get", *key, code=3))
 
     @task("See savings at your own prices")

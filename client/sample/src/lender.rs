@@ -104,7 +104,7 @@ fn release(year: &mut Year, version: Version, replaces: Option<Version>) -> anyh
             { "field": "prediction", "one_of": ["approved", "declined"] },
             { "field": "confidence", "min": thousandths(REVIEW_BELOW), "review_within_hours": 48 },
         ],
-        "outcomes": { "approved": ["paid-out"] },
+        "outcomes": { "approved": ["paid-out"], "declined": ["letter-sent"] },
         // Whoever holds the role may review, so a change of staff needs no new approval.
         "authorities": [{ "name": "credit-desk", "decide": [Actor::Lender.name()] }],
         "reference": models::reference("confidence", Tail::Low, with_bins, draw)?,
@@ -291,8 +291,8 @@ impl Loan {
         if self.needs_review() {
             let action = match (year.between(0, 2), is_granted) {
                 (0, _) => prediction(is_granted),
-                (1, true) => "paid-out",
-                _ => "letter-sent",
+                (_, true) => "paid-out",
+                (_, false) => "letter-sent",
             };
             year.add(
                 Actor::Servicing,

@@ -65,7 +65,7 @@ pub fn generate(plan: Plan) -> anyhow::Result<History> {
     generate_with(plan, |_| Ok(()))
 }
 
-/// Like [`generate`], and plants [`REAL_SHADOW_CASE`], which must be found not approved. The list
+/// Like [`generate`], and plants [`REAL_SHADOW_CASE`], whose outcome agrees only with a trial. The list
 /// of [`Misdeed`]s is a released type, and cannot grow.
 ///
 /// # Errors

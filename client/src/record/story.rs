@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Body, Subject};
 use candor_macros::compiled_once;
-use candor_records::mandate::Document;
-use candor_records::schema::RecordKind;
+use candor_records::label::Label;
+use candor_records::mandate::{Document, Vocabulary};
+use candor_records::schema::{RecordKind, field};
+use candor_records::view::Record;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -63,6 +65,39 @@ impl Client {
         Ok(erasures)
     }
 
+    /// Returns the events, in any version of a case's models, that say what its outcomes mean.
+    async fn vocabulary_events(&self, trail: &AuditTrail) -> Result<Vec<Recorded>, Error> {
+        let records = trail
+            .entries
+            .iter()
+            .filter_map(|event| Record::of(&event.entry));
+        let actions: BTreeSet<_> = records
+            .filter(|record| record.is_a(RecordKind::Outcome))
+            .filter_map(|outcome| outcome.get(field::OUTCOME_ACTION.raw()))
+            .map(Label::from_value)
+            .collect();
+        if actions.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let models = Story::referenced_models(trail).into_iter();
+        let names: BTreeSet<_> = models.map(|(name, _)| name).collect();
+        let mut events = Vec::new();
+        for name in names {
+            let search = Search {
+                model: Some(name),
+                kind: Some(RecordKind::Model.to_string()),
+                ..Search::default()
+            };
+            events.extend(self.find_all(&search).await?.into_iter().rev());
+        }
+
+        let names_any =
+            |vocabulary: Vocabulary| actions.iter().any(|action| vocabulary.names(action));
+        events.retain(|event| Vocabulary::of(&event.entry).is_some_and(names_any));
+        Ok(events)
+    }
+
     async fn story_of(&self, trail: AuditTrail, with_contents: bool) -> Result<Story, Error> {
         let mut models = Vec::new();
         for (model, model_version) in Story::referenced_models(&trail) {
@@ -74,6 +109,8 @@ impl Client {
             };
             models.extend(self.find_all(&search).await?.into_iter().rev());
         }
+
+        models.append(&mut Box::pin(self.vocabulary_events(&trail)).await?);
 
         // A record without a version has found the events of all versions.
         let mut seen = BTreeSet::new();

@@ -57,11 +57,7 @@ impl Story {
 
     /// Returns what the records amount to: the decision, its reviews, and how it ended.
     pub fn case(&self) -> Case<'_> {
-        let case = Case::new(self.trail.entries.iter().map(|event| &event.entry));
-        if case.without_effect().is_empty() {
-            return case;
-        }
-        case.under(&self.approvals())
+        Case::new(self.trail.entries.iter().map(|event| &event.entry))
     }
 
     /// Returns the timeline as structured data, for custom rendering.

@@ -14,6 +14,7 @@ use candor_ledger::ids::Seq;
 use crate::label::Label;
 use crate::retraction::Retraction;
 use crate::review::{self, Review};
+use crate::rules::Rule;
 use crate::schema::{RecordKind, field};
 use crate::view::{Record, Revision};
 use crate::{copies, repeats, trials};
@@ -31,6 +32,7 @@ pub struct Case<'e> {
     retracted: BTreeMap<Seq, Seq>,
     /// The trials that took no effect, as of the last entry that was pushed.
     without_effect: OnceLock<BTreeSet<Seq>>,
+    revision: Revision,
 }
 
 impl<'e> Case<'e> {
@@ -55,8 +57,11 @@ impl<'e> Case<'e> {
         self.without_effect.take();
     }
 
-    /// Decides which trials took effect by the models' mandates, or by another revision's rules.
-    /// Otherwise only an outcome with a result's own label carries it out.
+    pub(crate) fn set_revision(&mut self, revision: Revision) {
+        self.revision = revision;
+    }
+
+    /// Decides which trials took effect by another revision's rules.
     #[doc(hidden)]
     pub fn set_without_effect(&mut self, records: BTreeSet<Seq>) {
         self.without_effect = records.into();
@@ -67,7 +72,7 @@ impl<'e> Case<'e> {
     pub fn without_effect(&self) -> &BTreeSet<Seq> {
         self.without_effect.get_or_init(|| {
             let records: Vec<_> = self.records().collect();
-            trials::without_effect(&records, |_, _| false)
+            trials::without_effect(self.revision, &records, |_, _| false)
         })
     }
 
@@ -79,9 +84,12 @@ impl<'e> Case<'e> {
             .filter(|record| !without_effect.contains(&record.entry.seq))
     }
 
-    /// Returns whether the case has decisions or model calls, and none of them took effect.
+    /// Returns whether the case has decisions or model calls, and all are from `shadow` or `staging`.
     #[doc(hidden)]
     pub fn is_trial(&self) -> bool {
+        if self.revision.has(Rule::TrialsStayTrials) {
+            return trials::stand_alone(self.records());
+        }
         !self.without_effect().is_empty() && !self.effective_records().any(Record::is_model_use)
     }
 
@@ -111,11 +119,22 @@ impl<'e> Case<'e> {
     /// Returns the decisions that only repeat an earlier one, each with the one that counts.
     #[doc(hidden)]
     pub fn repeats(&self) -> BTreeMap<Seq, Seq> {
+        if self.revision.has(Rule::RepeatsKeepReviews) {
+            return self.refiled();
+        }
         let first = self
             .entries()
             .filter_map(Record::of)
             .take(repeats::RECORDS_MAX);
-        repeats::find(first.filter(|record| !self.retracted.contains_key(&record.entry.seq)))
+        repeats::find(
+            self.revision,
+            first.filter(|record| !self.retracted.contains_key(&record.entry.seq)),
+        )
+    }
+
+    /// Returns the [repeats](Self::repeats) that share the reviews of their first decision.
+    pub(crate) fn refiled(&self) -> BTreeMap<Seq, Seq> {
+        repeats::refiled(self.revision, self.records())
     }
 
     /// Returns the records of one kind without the [copies](Self::copies), so each call once.
@@ -145,8 +164,8 @@ impl<'e> Case<'e> {
             .collect()
     }
 
-    /// Returns the latest decision that took effect. One from `shadow` or `staging` did so only if
-    /// an outcome carried it out.
+    /// Returns the latest decision. One from `shadow` or `staging` counts only in a case that has no
+    /// live decision or call.
     pub fn decision(&self) -> Option<Record<'e>> {
         self.effective_records()
             .rfind(|record| record.is_a(RecordKind::Decision))
@@ -159,7 +178,22 @@ impl<'e> Case<'e> {
 
     /// Returns every review, oldest first, including those that only a decision states.
     pub fn reviews(&self) -> Vec<Review<'e>> {
-        review::collect(self.effective_records())
+        let refiled = self.refiled();
+        let mut reviews = review::collect(self.effective_records(), &refiled);
+
+        // The case's decision is the one that was filed last.
+        let latest: BTreeMap<_, _> = refiled
+            .into_iter()
+            .map(|(repeat, first)| (first, repeat))
+            .collect();
+        for review in &mut reviews {
+            let repeat = review
+                .decision
+                .and_then(|first| latest.get(&first.entry.seq));
+            let repeat = repeat.and_then(|seq| Record::of(self.entries.get(seq)?));
+            review.decision = repeat.or(review.decision);
+        }
+        reviews
     }
 
     /// Returns the reviews of the latest decision, or all of them if there is no decision.
@@ -212,6 +246,13 @@ impl<'e> Case<'e> {
         let reviews = self.describe_reviews();
 
         let mut ending = match (decision, withdrawn) {
+            (Some(decision), _) if self.is_trial() => {
+                let environment = decision.get(field::ENVIRONMENT).unwrap_or_default();
+                format!(
+                    "{}{reviews} (a trial in {environment})",
+                    describe_decision(decision)
+                )
+            }
             (Some(decision), _) => describe_decision(decision) + &reviews,
             (None, Some(withdrawn)) => {
                 return Some(format!(

@@ -53,6 +53,8 @@ pub enum Kind {
     ReviewDue,
     /// A month's results differ from the model's reference.
     Drift,
+    /// An outcome agrees only with a decision from `shadow` or `staging`.
+    TrialUsed,
 }
 
 /// A change of a finding.
@@ -157,7 +159,7 @@ pub fn basis_of(judgement: &Judgement) -> Option<String> {
 
 impl Kind {
     /// All kinds, the most urgent first.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::CheckFailed,
         Self::Violation,
         Self::Fairness,
@@ -165,6 +167,7 @@ impl Kind {
         Self::RetentionFailed,
         Self::ReviewDue,
         Self::Drift,
+        Self::TrialUsed,
     ];
 
     /// Returns the name in records, messages, metrics and URLs.
@@ -177,6 +180,7 @@ impl Kind {
             Self::RetentionFailed => "retention_failed",
             Self::ReviewDue => "review_due",
             Self::Drift => "drift",
+            Self::TrialUsed => "trial_used",
         }
     }
 
@@ -309,6 +313,7 @@ impl fmt::Display for Kind {
             Self::RetentionFailed => "Retention failure",
             Self::ReviewDue => "Review nearly due",
             Self::Drift => "Drift",
+            Self::TrialUsed => "Trial may be in use",
         })
     }
 }

@@ -119,6 +119,7 @@ impl<'r> Intake<'r> {
 
         typed::check(&fields.permanent)?;
         reader.check_lists(&fields.permanent)?;
+        notes::keep_unmeasured_failure(reader.kind, &mut fields);
 
         PrivacyPolicy::default().apply(reader.kind, &mut fields);
         let mut intake = Self {

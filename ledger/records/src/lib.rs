@@ -58,6 +58,7 @@ pub mod repeats;
 pub mod response_words;
 pub mod retraction;
 pub mod review;
+mod rules;
 pub mod schema;
 #[doc(hidden)]
 pub mod settings;

@@ -1,5 +1,9 @@
 //! Human reviews: those with a record of their own, and those that a decision states.
 
+use std::collections::BTreeMap;
+
+use candor_ledger::ids::Seq;
+
 use crate::label::Label;
 pub use crate::schema::ReviewAction;
 use crate::schema::{RecordKind, field};
@@ -139,14 +143,31 @@ pub(crate) fn is_requested(record: Record<'_>) -> bool {
     flag.is_some_and(|flag| Label::from_value(flag) != Label::new("false"))
 }
 
-/// Returns the reviews among a case's records, which are in the ledger's order.
-pub(crate) fn collect<'e>(records: impl Iterator<Item = Record<'e>>) -> Vec<Review<'e>> {
+/// Returns the reviews among a case's records, which are in the ledger's order. `refiled` has
+/// the repeats, whose reviews are about their first decision.
+pub(crate) fn collect<'e>(
+    records: impl Iterator<Item = Record<'e>>,
+    refiled: &BTreeMap<Seq, Seq>,
+) -> Vec<Review<'e>> {
     let mut reviews: Vec<Review<'e>> = Vec::new();
     let mut decision = None;
+    let mut firsts = BTreeMap::new();
     for record in records {
         if record.is_a(RecordKind::Review) {
             push_recorded(&mut reviews, Review::recorded(record, decision));
             continue;
+        }
+
+        let seq = record.entry.seq;
+        if let Some(first) = refiled.get(&seq).and_then(|first| firsts.get(first)) {
+            decision = Some(*first);
+            if let Some(stated) = Review::stated_in(record) {
+                push_refiled(&mut reviews, Review { decision, ..stated });
+            }
+            continue;
+        }
+        if refiled.values().any(|first| *first == seq) {
+            firsts.insert(seq, record);
         }
 
         // A review can reach the ledger before the first decision, as when its file is imported first.
@@ -166,6 +187,23 @@ pub(crate) fn collect<'e>(records: impl Iterator<Item = Record<'e>>) -> Vec<Revi
         }
     }
     reviews
+}
+
+/// Adds the review that a repeat states, unless it is known already, or would cancel a reviewer's
+/// own override or stop.
+fn push_refiled<'e>(reviews: &mut Vec<Review<'e>>, stated: Review<'e>) {
+    let earlier = || {
+        reviews
+            .iter()
+            .filter(|review| review.is_about(stated.decision))
+    };
+    let is_ruled = earlier().any(|review| !review.is_stated() && review.is_override());
+    let is_known = earlier()
+        .next_back()
+        .is_some_and(|last| last.repeats(&stated));
+    if !is_ruled && !is_known {
+        reviews.push(stated);
+    }
 }
 
 /// Adds a review, in the place of the decision's statement of it, so that it counts once.

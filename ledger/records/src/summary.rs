@@ -36,6 +36,9 @@ pub struct CaseSummary {
     retracted: bool,
     /// The entries that are retracted.
     retracted_entries: Vec<u64>,
+    /// Present if all of its decisions and model calls are from `shadow` or `staging`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    trial: Option<bool>,
     /// The required records that are missing.
     due: Vec<DueSummary>,
 }
@@ -112,6 +115,7 @@ impl CaseSummary {
             ending: case.ending(),
             outcome: outcome.map(str::to_owned),
             truth: case.truth().as_ref().map(Label::to_string),
+            trial: case.is_trial().then_some(true),
             retracted: case.is_retracted(),
             retracted_entries: case.retracted().keys().map(|seq| seq.0).collect(),
             due: case

@@ -32,10 +32,13 @@ pub enum Revision {
     /// That of release 0.4.0. Contents are proved. A term that nobody stated is not required, an
     /// attempt that no model answered is not judged, and an outcome must agree with its review.
     V4,
-    /// The current one. A trial takes no effect, a mandate can map outcomes to results, and a
+    /// That of release 0.5.0. A trial takes no effect, a mandate can map outcomes to results, and a
     /// gateway's caller is judged under its own name.
-    #[default]
     V5,
+    /// The current one. An outcome of unknown meaning gives no "yes" after an override, a decision
+    /// that is filed again keeps its reviews, and no outcome makes a trial real.
+    #[default]
+    V6,
 }
 
 impl Revision {
@@ -96,8 +99,7 @@ impl<'e> Record<'e> {
         self.is_a(RecordKind::Decision) || self.is_a(RecordKind::Inference)
     }
 
-    /// Returns whether its writer labelled it `shadow` or `staging`. Only its
-    /// [case](crate::case::Case::without_effect) tells whether it took effect all the same.
+    /// Returns whether its writer labelled it `shadow` or `staging`.
     #[doc(hidden)]
     pub fn is_trial(self) -> bool {
         self.get(field::ENVIRONMENT)

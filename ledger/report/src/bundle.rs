@@ -21,7 +21,7 @@ use crate::strays::EventCounts;
 use crate::{Failure, unreadable};
 
 /// The number of the layout of new reports.
-pub(crate) const LATEST_LAYOUT: u32 = 5;
+pub(crate) const LATEST_LAYOUT: u32 = 6;
 
 /// The maximum size of a report in bytes.
 pub const REPORT_LEN_MAX: usize = EVIDENCE_LEN_MAX;
@@ -380,7 +380,8 @@ impl Bundle {
             2 => Revision::V2,
             3 => Revision::V3,
             4 => Revision::V4,
-            _ => Revision::V5,
+            5 => Revision::V5,
+            _ => Revision::V6,
         }
     }
 

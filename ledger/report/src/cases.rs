@@ -65,6 +65,8 @@ pub(crate) struct Case<'b> {
     pub(crate) results: Vec<&'b Entry>,
     /// `None` if the case has nothing to judge, or an approval is withheld.
     pub(crate) judgement: Option<Judgement>,
+    /// From layout 6 on, the verdict on a case of trials alone, in place of `judgement`.
+    pub(crate) trial_judgement: Option<Judgement>,
     pub(crate) has_withheld_approval: bool,
     /// The records that were retracted.
     pub(crate) retracted: BTreeSet<Seq>,
@@ -93,6 +95,8 @@ pub(crate) struct Selection<'b> {
     pub(crate) other_cases: Vec<Case<'b>>,
     /// The entries about the model versions that the cases use.
     pub(crate) lifecycles: BTreeMap<&'b Model, Vec<&'b Entry>>,
+    /// The entries about their other versions, which can say what the cases' outcomes mean.
+    pub(crate) other_versions: BTreeMap<&'b Model, Vec<&'b Entry>>,
     /// The grants and revocations of the tenant's roles.
     pub(crate) roles: Vec<&'b Entry>,
     /// A limit of the proof of its contents.
@@ -136,6 +140,16 @@ impl ModelName {
         models.map(names).collect()
     }
 
+    /// Returns the name that covers all versions.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_version(self) -> Self {
+        Self {
+            version: None,
+            ..self
+        }
+    }
+
     /// Returns whether the events of a model version bear on records with this name.
     pub fn covers(&self, model: &Model) -> bool {
         self.name == model.name && self.version.iter().all(|version| *version == model.version)
@@ -162,6 +176,7 @@ impl<'b> Selection<'b> {
             cases: Vec::new(),
             other_cases: Vec::new(),
             lifecycles: BTreeMap::new(),
+            other_versions: BTreeMap::new(),
             roles: Vec::new(),
             contents_caveat: None,
             figures: Figures::default(),
@@ -220,7 +235,14 @@ impl<'b> Selection<'b> {
 
         let used = selection.models();
         let is_used = |model: &Model| used.iter().any(|name| name.covers(model));
-        selection.lifecycles.retain(|model, _| is_used(model));
+        let interpreted = selection.interpreted_models();
+        (selection.lifecycles, selection.other_versions) =
+            std::mem::take(&mut selection.lifecycles)
+                .into_iter()
+                .partition(|(model, _)| is_used(model));
+        selection
+            .other_versions
+            .retain(|model, _| interpreted.iter().any(|name| name.covers(model)));
         Ok(selection)
     }
 
@@ -250,6 +272,12 @@ impl<'b> Selection<'b> {
     /// Returns the cases that count in the figures.
     pub(crate) fn unretracted_cases(&self) -> impl Iterator<Item = &Case<'b>> + Clone {
         self.cases.iter().filter(|case| !case.is_retracted)
+    }
+
+    /// Returns whether the first page opens with one case's result and transcript.
+    pub(crate) fn leads_with_its_case(&self) -> bool {
+        let scope = &self.bundle.scope;
+        self.bundle.revision() >= Revision::V6 && scope.case.is_some() && scope.person.is_none()
     }
 
     /// Returns the number of cases that are shown in detail. A person has a right to all of theirs.
@@ -286,10 +314,30 @@ impl<'b> Selection<'b> {
         let former = former.map(|(until, actors)| (Seq(*until), approver_list(actors.as_ref())));
         approvals.set_former_approvers(former.collect());
 
-        for entry in self.lifecycles.values().flatten().chain(&self.roles) {
+        for entry in self.model_entries().flatten().chain(&self.roles) {
             approvals.add(entry);
         }
         approvals
+    }
+
+    /// Returns the entries of each model version that bears on the cases.
+    fn model_entries(&self) -> impl Iterator<Item = &Vec<&'b Entry>> {
+        self.lifecycles.values().chain(self.other_versions.values())
+    }
+
+    /// Returns the models whose vocabulary the cases need, each without a version.
+    pub(crate) fn interpreted_models(&self) -> BTreeSet<ModelName> {
+        self.cases
+            .iter()
+            .flat_map(Case::interpreted_models)
+            .collect()
+    }
+
+    /// Returns the cases that count in the figures on real use.
+    pub(crate) fn real_cases(&self) -> impl Iterator<Item = &Case<'b>> + Clone {
+        // Before layout 6, a trial has no effective records to count.
+        self.unretracted_cases()
+            .filter(|case| case.revision < Revision::V6 || !case.folded.is_trial())
     }
 
     /// Returns the tenant's entries that the report accounts for.
@@ -327,7 +375,7 @@ impl<'b> Selection<'b> {
         for (_, former) in &self.bundle.former_approvers {
             actors.extend(former.iter().flatten());
         }
-        for entry in self.lifecycles.values().flatten().copied() {
+        for entry in self.model_entries().flatten().copied() {
             if is_approval(entry) && granted.holds(&entry.actor, Role::Approve, entry.seq) {
                 actors.insert(&entry.actor);
             }
@@ -390,7 +438,7 @@ impl<'b> Selection<'b> {
             .iter()
             .filter(|case| !shared.contains(case.id))
             .map(|case| &case.entries)
-            .chain(self.lifecycles.values())
+            .chain(self.model_entries())
             .chain([&self.roles])
             .filter_map(|entries| {
                 // The entries of a subject are numbered from 1.
@@ -428,7 +476,7 @@ impl<'b> Selection<'b> {
 
         let related: BTreeSet<_> = cases
             .flat_map(|case| case.entries.iter().chain(&case.results))
-            .chain(self.lifecycles.values().flatten())
+            .chain(self.model_entries().flatten())
             .chain(&self.roles)
             .map(|entry| entry.seq)
             .collect();
@@ -608,6 +656,17 @@ impl<'b> Case<'b> {
     pub(crate) fn models(&self) -> impl Iterator<Item = ModelName> {
         self.records()
             .flat_map(|record| ModelName::spellings(record, self.revision))
+    }
+
+    /// Returns its models without their versions, if it has an outcome that needs a meaning.
+    pub(crate) fn interpreted_models(&self) -> Vec<ModelName> {
+        let is_act = |record: Record<'_>| {
+            record.is_a(RecordKind::Outcome) && record.has(field::OUTCOME_ACTION)
+        };
+        if self.revision < Revision::V6 || !self.records().any(is_act) {
+            return Vec::new();
+        }
+        self.models().map(ModelName::without_version).collect()
     }
 }
 

@@ -185,7 +185,7 @@ fn required_by_excerpts(
     }
 
     required.extend(listed_under(&Name::decision(roles::DECISION), Seq(0))?);
-    for model in selection.models() {
+    for model in selection.models().union(&selection.interpreted_models()) {
         let name = Name::lifecycle(&model.name, model.version.as_deref());
         required.extend(listed_under(&name, Seq(0))?);
     }

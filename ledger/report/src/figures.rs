@@ -12,6 +12,9 @@ use crate::strays::Count;
 /// The values that a [`Ranking`] names.
 const TOP_LEN: usize = 3;
 
+/// The cases that a [`NamedCases`] names. As many still fit on half a page.
+const NAMED_MAX: usize = 100;
+
 /// The different values that a [`Ranking`] carries from one part of a case file to the next.
 const DISTINCT_MAX: usize = 10_000;
 
@@ -104,6 +107,9 @@ pub(crate) struct Decisions {
     pub(crate) purposes: Ranking,
     pub(crate) predictions: Ranking,
     pub(crate) results: Ranking,
+    /// From layout 6 on, more of the results than their ranking names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) charted_results: Vec<(String, usize)>,
     pub(crate) reviewed: usize,
     pub(crate) overridden: usize,
     /// The cases whose reviews only the decision's own record states.
@@ -127,8 +133,14 @@ pub(crate) struct Trials {
     pub(crate) cases: usize,
     /// The versions without an approval, among the uses without effect.
     pub(crate) unapproved: Ranking,
-    /// The decisions that an outcome carried out, which count like any other.
+    /// In layout 5, the decisions that an outcome carried out, which count like any other.
     pub(crate) carried_out: usize,
+    /// From layout 6 on, the cases of trials alone that broke their mandate.
+    #[serde(default, skip_serializing_if = "NamedCases::is_empty")]
+    pub(crate) violations: NamedCases,
+    /// From layout 6 on, the cases with an outcome that agrees only with a trial.
+    #[serde(default, skip_serializing_if = "NamedCases::is_empty")]
+    pub(crate) matched: NamedCases,
 }
 
 /// What followed the decisions.
@@ -141,8 +153,33 @@ pub(crate) struct Outcomes {
     pub(crate) set_aside: Ranking,
     /// The cases whose result a reviewer replaced, and which no outcome carried out.
     pub(crate) unconfirmed_overrides: usize,
+    /// From layout 6 on, the same by name.
+    #[serde(default, skip_serializing_if = "NamedCases::is_empty")]
+    pub(crate) unconfirmed_cases: NamedCases,
     pub(crate) harms: Ranking,
     pub(crate) harmed_cases: Ranking,
+}
+
+/// Cases that need a look.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NamedCases {
+    /// Those of the first [`NAMED_MAX`].
+    pub(crate) names: Vec<String>,
+    pub(crate) total: usize,
+}
+
+impl NamedCases {
+    pub(crate) fn add(&mut self, name: String) {
+        self.total += 1;
+        if self.names.len() < NAMED_MAX {
+            self.names.push(name);
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.total == 0
+    }
 }
 
 /// The cases under one approval.
@@ -225,10 +262,15 @@ impl Ranking {
             self.total += 1;
         }
 
+        self.distinct = self.counts.len();
+        self.top = self.most_frequent(TOP_LEN);
+    }
+
+    /// Works only while values are being counted.
+    pub(crate) fn most_frequent(&self, len: usize) -> Vec<(String, usize)> {
         let mut ranked: Vec<_> = self.counts.values().collect();
         ranked.sort_by_key(|(_, count)| Reverse(*count));
-        self.distinct = ranked.len();
-        self.top = ranked.into_iter().take(TOP_LEN).cloned().collect();
+        ranked.into_iter().take(len).cloned().collect()
     }
 
     pub(crate) fn extend_texts(&mut self, texts: impl Iterator<Item = String>) {

@@ -32,7 +32,10 @@ pub(crate) fn judge_cases(mut selection: Selection<'_>, revision: Revision) -> S
 
     for case in &mut selection.cases {
         let is_withheld = |name: ModelName| models.iter().any(|model| name.covers(model));
-        let has_withheld_approval = case.models().any(is_withheld);
+        let has_withheld_approval = case
+            .models()
+            .chain(case.interpreted_models())
+            .any(is_withheld);
         case.has_withheld_approval = has_withheld_approval;
 
         let entries = &case.entries;
@@ -48,7 +51,11 @@ pub(crate) fn judge_cases(mut selection: Selection<'_>, revision: Revision) -> S
         }
 
         let is_judged = !has_withheld_approval && !judgement.findings.is_empty();
+        let is_trial = judgement.is_trial();
         case.judgement = (is_judged && !case.is_retracted).then_some(judgement);
+        if is_trial {
+            case.trial_judgement = case.judgement.take();
+        }
         if !case.retracted.is_empty() && !has_withheld_approval {
             case.retracted_violations =
                 retracted_violations_under(revision, entries, &approvals, &approvers, as_of);

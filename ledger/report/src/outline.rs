@@ -19,6 +19,8 @@ pub struct Outline {
     pub cases: Vec<String>,
     /// The models that they use.
     pub models: BTreeSet<ModelName>,
+    /// Those whose other versions can say what the cases' outcomes mean, each without a version.
+    pub interpreted_models: BTreeSet<ModelName>,
     /// The entries that the proof of completeness needs and the bundle lacks.
     pub lacking: BTreeSet<Seq>,
     /// The number of cases that are in the file for the proof only.
@@ -45,6 +47,7 @@ impl Bundle {
                 .map(|case| case.id.to_owned())
                 .collect(),
             models: selection.models(),
+            interpreted_models: selection.interpreted_models(),
             lacking,
             other_cases: selection.other_cases.len(),
             actors: selection

@@ -108,7 +108,7 @@ async fn recent_cases(client: &Client, model: &Model) -> anyhow::Result<BTreeSet
 }
 
 /// Returns `None` if neither the roles nor the settings name any approver.
-async fn is_approver(client: &Client, actor: &str) -> anyhow::Result<Option<bool>> {
+pub(super) async fn is_approver(client: &Client, actor: &str) -> anyhow::Result<Option<bool>> {
     let roles = client.roles().await?;
     let has_role = roles.holds(actor, Role::Approve, NOW);
     if has_role || !roles.permits(actor, Role::Approve, NOW) {

@@ -1,4 +1,5 @@
-//! Raises the findings about cases: violations, and reviews that are nearly due.
+//! Raises the findings about cases: violations, trials that may be in use, and reviews that are
+//! nearly due.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -101,7 +102,8 @@ impl CaseScan {
     ) {
         self.causes.remove(store, id);
         let mut violation = violation_facts(case, judgement);
-        if let Some(shared) = shared.filter(|shared| self.has_room_for(shared))
+        if let Some(shared) =
+            shared.filter(|shared| !judgement.is_trial() && self.has_room_for(shared))
             && let Some(facts) = violation.take()
         {
             self.share(store, (id, case), shared, facts, describe_breach(judgement));
@@ -109,6 +111,7 @@ impl CaseScan {
 
         let candidates = [
             (Kind::Violation, violation),
+            (Kind::TrialUsed, trial_facts(case, judgement)),
             (
                 Kind::ReviewDue,
                 review_due_facts(case, judgement, self.horizon),
@@ -183,8 +186,30 @@ impl CaseScan {
 fn violation_facts(case: &Case<'_>, judgement: &Judgement) -> Option<Facts> {
     let basis = basis_of(judgement)?;
     let reasons: Vec<_> = violations(judgement).collect();
-    let summary = format!("A case {}.", describe_breach(judgement).singular);
+    let subject = if judgement.is_trial() {
+        "A trial in shadow or staging"
+    } else {
+        "A case"
+    };
+    let summary = format!("{subject} {}.", describe_breach(judgement).singular);
     case_facts(Kind::Violation, case, &reasons, summary, basis)
+}
+
+/// Describes an outcome that agrees only with a trial, if the case has one.
+fn trial_facts(case: &Case<'_>, judgement: &Judgement) -> Option<Facts> {
+    let reason = judgement
+        .findings
+        .iter()
+        .find(|finding| finding.is_about_trial())?;
+    let summary = "An outcome agrees only with a decision from shadow or staging. Check whether that \
+        trial was really used.";
+    case_facts(
+        Kind::TrialUsed,
+        case,
+        &[reason],
+        summary.to_owned(),
+        Cause::basis(reason.entry),
+    )
 }
 
 /// Says what is wrong with a case, without a subject.

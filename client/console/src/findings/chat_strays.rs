@@ -6,6 +6,7 @@ use candor_client::Client;
 use candor_ledger::entry::Entry;
 use candor_records::case::Case;
 use candor_records::findings::{Cause, Kind};
+use candor_records::label::Label;
 use candor_records::mandate::Rating;
 use candor_records::review::ReviewAction;
 use candor_records::schema::{RecordKind, field};
@@ -88,6 +89,34 @@ pub(crate) fn stray_findings(
     Ok(found)
 }
 
+/// Returns a sentence for each stop or harm outside these chats that no finding names, with its chat.
+pub(crate) fn stray_incidents(
+    strays: &Strays,
+    snapshot: &Snapshot,
+    judge: &Judge,
+    chats: &BTreeSet<String>,
+) -> anyhow::Result<Vec<(String, &'static str)>> {
+    let mut incidents = Vec::new();
+    strays.judge(snapshot, judge, chats, |effect| {
+        let records = || effect.unfiled.iter().filter_map(Record::of);
+        if !effect.matters() && records().any(is_stop) {
+            let text = "A reviewer's stop is recorded outside its chat.";
+            incidents.push((effect.chat.clone(), text));
+        }
+
+        let mut harms = records().filter_map(|record| record.get(field::HARM));
+        if harms.any(|harm| harm != Label::new("false")) {
+            let text = "Harm is recorded outside its chat, so no figure counts it.";
+            incidents.push((effect.chat.clone(), text));
+        }
+    })?;
+    Ok(incidents)
+}
+
+fn is_stop(record: Record<'_>) -> bool {
+    ReviewAction::from_record(record) == Some(ReviewAction::Stop)
+}
+
 /// Returns a warning for whoever lists verdicts, if a stray would change any.
 pub(crate) async fn stray_warning(
     snapshot: &Snapshot,
@@ -125,10 +154,7 @@ fn facts(effect: &Effect) -> Option<Facts> {
         &effect.unfiled
     };
     let records: Vec<_> = strays.iter().filter_map(Record::of).collect();
-    let what = if records
-        .iter()
-        .any(|record| ReviewAction::from_record(*record) == Some(ReviewAction::Stop))
-    {
+    let what = if records.iter().copied().any(is_stop) {
         "A reviewer's stop"
     } else if records.iter().any(|record| record.is_a(RecordKind::Review)) {
         "A review"

@@ -146,13 +146,20 @@ pub(crate) fn early_erasures(rule: &str, erasures: &EarlyErasures) -> Facts {
         first,
         newest,
     } = *erasures;
-    let summary = format!("Contents were erased within the minimum period of the rule `{rule}`.");
     Facts {
         details: vec![
             format!("{}, from entry {first} to entry {newest}", pluralize(count, "erasure")),
             "each entry has its author and reason. If a law required them, close this finding with a note".to_owned(),
         ],
-        basis: Cause::basis(Seq(newest)),
+        ..early_erasure_facts(rule, Seq(newest))
+    }
+}
+
+/// Like [`early_erasures`], for those up to an entry, and without details.
+pub(crate) fn early_erasure_facts(rule: &str, newest: Seq) -> Facts {
+    let summary = format!("Contents were erased within the minimum period of the rule `{rule}`.");
+    Facts {
+        basis: Cause::basis(newest),
         ..Facts::new(Kind::RetentionFailed, &["minimum", rule], summary)
     }
 }

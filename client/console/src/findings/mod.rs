@@ -51,11 +51,11 @@ use crate::replica::Replica;
 use crate::retention::early;
 use crate::retention::minimums::Minimums;
 use crate::sql::Engine;
-pub(crate) use chat_strays::{stray_findings, stray_warning};
+pub(crate) use chat_strays::{stray_findings, stray_incidents, stray_warning};
 pub(crate) use delivery::DeliveryProgress;
 use failed_tests::FailedTests;
 pub(crate) use failures::record_failure;
-pub(crate) use failures::{early_erasures, failures_within};
+pub(crate) use failures::{early_erasure_facts, early_erasures, failures_within};
 use measures::{TestOutcome, TestResult};
 pub(crate) use measures::{
     collect_measurements, drift_id, failed_gaps, is_analysis_finding, record_failed_tests,

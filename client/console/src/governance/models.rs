@@ -8,7 +8,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles;
 use candor_ledger::time::Micros;
 use candor_records::json::from_canonical;
-use candor_records::mandate::{Approvals, Mandate};
+use candor_records::mandate::{Approvals, Mandate, Vocabulary};
 use candor_records::schema::{RecordKind, field};
 use candor_records::view::Record;
 use tokio::task::block_in_place;
@@ -28,6 +28,7 @@ pub(crate) struct ModelEvent {
     pub(super) model: String,
     pub(super) version: String,
     pub(super) occurred: Micros,
+    pub(super) has_vocabulary: bool,
 }
 
 impl Models {
@@ -114,12 +115,14 @@ impl ModelEvent {
             model: model.name.clone(),
             version: model.version.clone(),
             occurred: record.occurred(),
+            has_vocabulary: Vocabulary::of(&entry).is_some(),
             entry,
         })
     }
 
     pub(crate) fn mandate(&self) -> Option<Mandate> {
-        let terms = Record::of(&self.entry)?.get(field::MANDATE)?.as_object()?;
+        let record = Record::of(&self.entry).filter(|record| !Vocabulary::is_statement(*record))?;
+        let terms = record.get(field::MANDATE)?.as_object()?;
         Mandate::parse(&from_canonical(terms).into()).ok()
     }
 }

@@ -17,7 +17,6 @@ pub(super) struct CaseResults {
     reviews: BTreeMap<u64, StoredReview>,
     required: BTreeMap<u64, RequiredReview>,
     unapproved: BTreeMap<u64, UnapprovedUse>,
-    real_trials: BTreeSet<u64>,
     truth: Option<String>,
 }
 
@@ -32,8 +31,6 @@ pub(crate) enum ResultChange {
     Truth(String, Option<String>),
     /// By the entry of the decision or call.
     Unapproved(u64, Option<UnapprovedUse>),
-    /// By the entry of a decision from `shadow` or `staging`: whether an outcome carried it out.
-    RealTrial(u64, bool),
 }
 
 /// A decision or call for which the ledger shows no approval in force.
@@ -76,16 +73,6 @@ impl CaseResults {
         approvals: &Approvals,
         judgement: Option<&Judgement>,
     ) -> Self {
-        // Only a mandate can tell that an outcome with another name carried a trial out.
-        let under_mandates =
-            (!case.without_effect().is_empty()).then(|| case.clone().under(approvals));
-        let case = under_mandates.as_ref().unwrap_or(case);
-        let real_trials = case
-            .effective_records()
-            .filter(|record| record.is_a(RecordKind::Decision) && record.is_trial())
-            .map(|record| record.entry.seq.0)
-            .collect();
-
         let reviews = case
             .reviews()
             .iter()
@@ -94,9 +81,9 @@ impl CaseResults {
 
         Self {
             reviews,
-            real_trials,
             required: required_reviews(case, approvals),
             unapproved: judgement
+                .filter(|judgement| !judgement.is_trial())
                 .map(|judgement| unapproved_uses(case, judgement))
                 .unwrap_or_default(),
             truth: case.truth().map(|truth| truth.to_string()),
@@ -126,10 +113,6 @@ impl CaseResults {
             self.unapproved,
             ResultChange::Unapproved,
         ));
-        for seq in self.real_trials.symmetric_difference(&earlier.real_trials) {
-            let is_real = self.real_trials.contains(seq);
-            changes.push(ResultChange::RealTrial(*seq, is_real));
-        }
         if self.truth != earlier.truth {
             changes.push(ResultChange::Truth(id.to_owned(), self.truth));
         }
@@ -213,11 +196,9 @@ fn differences<T: PartialEq>(
 
 impl StoredReview {
     fn new(review: &Review<'_>) -> Self {
-        let reviewed = if review.is_stated() {
-            Some(review.record)
-        } else {
-            review.decision
-        };
+        let reviewed = review
+            .decision
+            .or(review.is_stated().then_some(review.record));
         Self {
             occurred: review.record.occurred().0,
             decision_seq: reviewed.map(|record| record.entry.seq.0),

@@ -269,8 +269,11 @@ impl SegmentHeader {
             || newer.iter().any(|event| {
                 let is_first = || seen.iter().all(|other| other.model != event.model);
                 let second = event.occurred.as_seconds();
-                // A model's first event matters to its uses that name no version.
+                let is_used = || self.uses.keys().any(|(model, _)| *model == event.model);
+                // A model's first event matters to its uses that name no version, and the meaning of
+                // an outcome to all.
                 (latest(&event.model, None).is_some() && is_first())
+                    || (event.has_vocabulary && is_used())
                     || latest(&event.model, Some(&event.version))
                         .is_some_and(|last_use| second <= *last_use)
             })
@@ -356,7 +359,7 @@ impl Verdicts<'_> {
             }
 
             let mut rows = self.rows(part, header, period)?;
-            rows.retain(|row| row.answers.has(question, answer));
+            rows.retain(|row| row.answers.has(question, answer) && !row.answers.is_trial());
             let retractions = rows.iter().filter(|row| row.is_retracted);
             retracted.extend(retractions.map(|row| row.last_entry));
             for row in rows.iter().filter(|row| !row.is_retracted) {

@@ -71,8 +71,6 @@ pub(super) struct Census<'g> {
     reviews: BTreeMap<u64, (u64, Option<u32>)>,
     /// By the decision's entry, the result that the last of those left standing.
     results: HashMap<u64, Option<u32>>,
-    /// The decisions from `shadow` or `staging` that count, because they were carried out.
-    real_trials: HashSet<u64>,
     /// The cases and model versions that have been seen, each with the number of its class.
     seen: HashMap<Hash, u32>,
     numbers: HashMap<DecisionClass, u32>,
@@ -178,12 +176,6 @@ impl<'g> Census<'g> {
                     self.reviews.insert(seq, (decision, result));
                 }
             }
-            ResultChange::RealTrial(seq, true) => {
-                self.real_trials.insert(seq);
-            }
-            ResultChange::RealTrial(seq, false) => {
-                self.real_trials.remove(&seq);
-            }
             ResultChange::Required(..) | ResultChange::Unapproved(..) => {}
         }
     }
@@ -220,7 +212,7 @@ impl<'g> Census<'g> {
             let model = models.get(row).unwrap_or_default();
             let version = versions.get(row).unwrap_or_default();
             let is_trial = environments.get(row).is_some_and(is_trial_environment);
-            if !filter.accepts(model, occurred) || (is_trial && !self.real_trials.contains(seq)) {
+            if !filter.accepts(model, occurred) || is_trial {
                 continue;
             }
 

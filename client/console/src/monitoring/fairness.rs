@@ -162,9 +162,16 @@ impl Analysis {
         let mut positive_truth = normalize_labels(&self.positive_truth);
         if positive_truth.is_empty() {
             positive_truth.clone_from(&positive);
+            // On levels from 1 to 5, the true result 1 is a level, and does not mean "true".
+            let own_labels: BTreeSet<_> = results
+                .clone()
+                .map(|result| label_key(census.names.get(result)))
+                .collect();
             for (word, opposite) in TRUE_WORDS {
                 // With `--positive 0`, the true result 1 is negative.
-                if !positive.contains(&label_key(opposite)) {
+                if !positive.contains(&label_key(opposite))
+                    && !own_labels.contains(&label_key(word))
+                {
                     positive_truth.insert(label_key(word));
                 }
             }

@@ -101,7 +101,8 @@ impl Assembler<'_> {
             wanted = outline.lacking;
             cases = outline.cases;
             if is_settled {
-                wanted = self.model_entries(&outline.models, &mut bundle).await?;
+                let models = &outline.models | &outline.interpreted_models;
+                wanted = self.model_entries(&models, &mut bundle).await?;
                 has_models = true;
             }
         };

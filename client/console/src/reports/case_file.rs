@@ -222,6 +222,8 @@ impl<'a> CaseWriter<'a> {
             .extend(entries.iter().map(|entry| entry.seq));
         for record in entries.iter().filter_map(Record::of) {
             for model in ModelName::spellings(record, Revision::default()) {
+                // Any version can say what the outcomes mean.
+                self.models.insert(model.clone().without_version());
                 if self.models.insert(model) {
                     self.model_entries = None;
                 }

@@ -81,6 +81,8 @@ impl PeriodCases {
         for (name, version) in spellings.unwrap_or_default() {
             let version = version.map(str::to_owned);
             self.models.insert((name.to_owned(), version));
+            // Any version can say what the outcomes mean.
+            self.models.insert((name.to_owned(), None));
         }
     }
 

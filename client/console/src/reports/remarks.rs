@@ -14,7 +14,7 @@ use super::Sources;
 use crate::chat_strays::Strays;
 use crate::findings::{
     Facts, collect_measurements, early_erasures, failed_gaps, failures_within, stray_findings,
-    with_closing_steps,
+    stray_incidents, with_closing_steps,
 };
 use crate::governance::Judge;
 use crate::monitoring::Selection;
@@ -141,6 +141,10 @@ pub(super) async fn strays(
     let found = block_in_place(|| stray_findings(&strays, snapshot, judge, &chats))?;
 
     let mut remarks = Vec::new();
+    for (chat, incident) in block_in_place(|| stray_incidents(&strays, snapshot, judge, &chats))? {
+        let text = format!("{incident} The chat is case {}.", names::display(&chat));
+        remarks.push(Remark::new(Topic::Omission, String::new(), text, None));
+    }
     for (mut facts, closing) in with_closing_steps(found, snapshot, &judge.models.approvals)? {
         let case = names::display(facts.case.as_deref().unwrap_or_default()).into_owned();
         facts.summary = format!("{} The chat is case {case}.", facts.summary);

@@ -46,18 +46,37 @@ const CASE: &str = "retention";
 
 pub(crate) const DAY_MICROS: u64 = 86_400 * 1_000_000;
 
+/// The preset that reaches the models' documents, and every case too.
+const WITH_DOCUMENTS: &str = "eu-ai-act-documents";
+
+/// The preset that brings its own condition.
+const ONLY_DOCUMENTS: &str = "eu-ai-act-documents-only";
+
+/// The condition for the events and documents of models.
+const MODEL_EVENTS: &str = "kind = 'model'";
+
 /// The retention periods required by common regulations.
-pub(crate) const PRESETS: [Preset; 7] = [
+pub(crate) const PRESETS: [Preset; 9] = [
     Preset::new(
         "eu-ai-act-logs",
         184,
         "EU AI Act, Articles 19(1) and 26(6): at least six months",
     ),
     Preset::new(
-        "eu-ai-act-documents",
+        WITH_DOCUMENTS,
         3_653,
         "EU AI Act, Article 18: ten years for documentation, from when the system is placed \
-             on the market",
+             on the market. It also keeps every prompt and answer that long",
+    ),
+    Preset::new(
+        ONLY_DOCUMENTS,
+        3_653,
+        "EU AI Act, Article 18, for the models' documents alone, and for no case",
+    ),
+    Preset::new(
+        "soc-2",
+        366,
+        "SOC 2 sets no period. A type 2 audit commonly examines twelve months",
     ),
     Preset::new("pci-dss", 366, "PCI DSS, 10.5.1: at least twelve months"),
     Preset::new(
@@ -136,7 +155,7 @@ impl Preset {
 pub(crate) fn print_presets(format: Format) {
     for Preset { name, days, source } in PRESETS {
         let fields = serde_json::json!({ "name": name, "days": days, "source": source });
-        format.print(&fields, &format!("{name:20} {days:5} days  {source}"));
+        format.print(&fields, &format!("{name:24} {days:5} days  {source}"));
     }
 }
 
@@ -152,9 +171,10 @@ impl Rules {
                 bytes => bytes?,
             };
 
-            let rules: Self = toml::from_str(&text::read(&bytes)?)?;
-            for rule in &rules.rule {
+            let mut rules: Self = toml::from_str(&text::read(&bytes)?)?;
+            for rule in &mut rules.rule {
                 rule.days()?;
+                rule.condition = rule.full_condition();
             }
             anyhow::Ok(rules)
         };
@@ -180,7 +200,13 @@ impl Rules {
         let mut warnings = self.delays.clone();
         for rule in &self.rule {
             let (name, _) = rule.days()?;
-            let Some(condition) = &rule.condition else {
+            warnings.extend(rule.scope_warning());
+            // A model may get its first document later.
+            let Some(condition) = rule
+                .condition
+                .as_ref()
+                .filter(|condition| *condition != MODEL_EVENTS)
+            else {
                 continue;
             };
 
@@ -364,6 +390,33 @@ impl Rule {
             )
         })?;
         Ok(Some(preset))
+    }
+
+    /// Returns its condition, with that of its preset.
+    pub(crate) fn full_condition(&self) -> Option<String> {
+        if self.preset.as_deref() != Some(ONLY_DOCUMENTS) {
+            return self.condition.clone();
+        }
+        Some(match &self.condition {
+            None => MODEL_EVENTS.to_owned(),
+            Some(own) if own.contains(MODEL_EVENTS) => own.clone(),
+            Some(own) if source::parse_scope(own).is_some() => format!("{MODEL_EVENTS} AND {own}"),
+            Some(own) => format!("{MODEL_EVENTS} AND ({own})"),
+        })
+    }
+
+    /// Warns if a rule that is meant for documents keeps the cases too.
+    pub(crate) fn scope_warning(&self) -> Option<String> {
+        let is_narrowed = self
+            .condition
+            .as_ref()
+            .is_some_and(|own| own.contains(MODEL_EVENTS));
+        (self.preset.as_deref() == Some(WITH_DOCUMENTS) && !is_narrowed).then(|| {
+            format!(
+                "the preset `{WITH_DOCUMENTS}` also keeps every prompt and answer for ten years: \
+                 `{ONLY_DOCUMENTS}` keeps only the models' documents"
+            )
+        })
     }
 
     /// Validates the rule, and returns its name and its retention period in days.

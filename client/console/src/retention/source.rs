@@ -55,6 +55,11 @@ impl Rules {
                 condition: condition(recorded),
             };
             rule.days()?;
+            anyhow::ensure!(
+                rule.condition == rule.full_condition(),
+                "the rule `{}` has a preset for documents alone, so it needs `kind = \"model\"`",
+                recorded.name
+            );
             rules.rule.push(rule);
         }
         Ok(rules)
@@ -82,12 +87,9 @@ impl Rule {
     /// Returns the ledger's form. A condition stays SQL unless a scope says exactly the same.
     pub(crate) fn to_setting(&self) -> anyhow::Result<RetentionRule> {
         let (name, days) = self.days()?;
-        let scope = self.condition.as_deref().and_then(parse_scope);
-        let legacy_sql = if scope.is_some() {
-            None
-        } else {
-            self.condition.clone()
-        };
+        let condition = self.full_condition();
+        let scope = condition.as_deref().and_then(parse_scope);
+        let legacy_sql = if scope.is_some() { None } else { condition };
 
         let [kind, model, category] = scope.unwrap_or_default();
         Ok(RetentionRule {
@@ -122,7 +124,7 @@ fn condition(rule: &RetentionRule) -> Option<String> {
 }
 
 /// Reads a condition such as `model = 'm' AND category = 'loan'`, in the order of [`SCOPE_COLUMNS`].
-fn parse_scope(condition: &str) -> Option<[Option<String>; 3]> {
+pub(super) fn parse_scope(condition: &str) -> Option<[Option<String>; 3]> {
     let mut scope = [None, None, None];
     for term in condition.split(" AND ") {
         let (column, literal) = term.split_once('=')?;

@@ -73,6 +73,9 @@ pub(crate) async fn run(
             for change in &changes {
                 change.refuse_new_sql(&settings)?;
                 refuse_skipped_import(change, &settings, folder)?;
+                for warning in change.warnings() {
+                    eprintln!("warning: {warning}");
+                }
             }
             save_all(&changes, &settings, client, format).await?;
         }

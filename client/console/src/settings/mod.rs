@@ -26,8 +26,8 @@ mod tests;
 
 use crate::monitoring::saved::SavedAnalyses;
 use crate::replica::format_time;
-use crate::retention::Rules;
 use crate::retention::schedule::ScheduleState;
+use crate::retention::{Rule, Rules};
 use crate::{findings, governance};
 
 /// The room for a value in a record, beside its section and revision.
@@ -103,6 +103,16 @@ impl Change {
             section: self.section,
             current: settings.version(self.section).cloned(),
         })
+    }
+
+    /// Returns what the change does beyond what its author may expect.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        if self.section != Section::Retention {
+            return Vec::new();
+        }
+        let retention: Retention = parse(self.value.clone()).unwrap_or_default();
+        let rules = Rules::from_setting(&retention).unwrap_or_default();
+        rules.rule.iter().filter_map(Rule::scope_warning).collect()
     }
 
     /// Fails if it would make an SQL condition permanent that is not yet. One may name a person.

@@ -1,12 +1,12 @@
-//! The SQL functions that answer a question about a record: `is_imported(line)` and
-//! `is_unanswered(line)`.
+//! The SQL functions that answer a question about a record: `is_imported(line)`,
+//! `is_unanswered(line)` and `is_trial(environment)`.
 
 use std::sync::Arc;
 
 use candor_ledger::entry::Entry;
 use candor_records::retraction;
 use candor_records::schema::{Status, field};
-use candor_records::view::Record;
+use candor_records::view::{Record, is_trial_environment};
 use datafusion::arrow::array::{AsArray as _, BooleanArray};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{Result, exec_err};
@@ -14,9 +14,10 @@ use datafusion::logical_expr::{ColumnarValue, ScalarUDF, Volatility, create_udf}
 
 type Predicate = fn(&str) -> bool;
 
-pub(super) fn functions() -> [ScalarUDF; 2] {
+pub(super) fn functions() -> [ScalarUDF; 3] {
     [
         function("is_imported", is_imported),
+        function("is_trial", is_trial_environment),
         function("is_unanswered", is_unanswered),
     ]
 }
@@ -34,11 +35,13 @@ fn function(name: &str, predicate: Predicate) -> ScalarUDF {
 fn evaluate(arguments: &[ColumnarValue], predicate: Predicate) -> Result<ColumnarValue> {
     let arrays = ColumnarValue::values_to_arrays(arguments)?;
     let [lines] = arrays.as_slice() else {
-        return exec_err!("expected one argument, `line`");
+        return exec_err!("expected one argument");
     };
 
     let lines = lines.as_string_view().iter();
-    let matches: BooleanArray = lines.map(|line| line.map(predicate)).collect();
+    let matches: BooleanArray = lines
+        .map(|line| Some(line.is_some_and(predicate)))
+        .collect();
     Ok(ColumnarValue::Array(Arc::new(matches)))
 }
 

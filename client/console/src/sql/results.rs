@@ -178,9 +178,7 @@ impl ReviewRows {
         match change {
             ResultChange::Review(seq, review) => set(&mut self.reviews, seq, review),
             ResultChange::Required(seq, required) => set(&mut self.required, seq, required),
-            ResultChange::Truth(..)
-            | ResultChange::Unapproved(..)
-            | ResultChange::RealTrial(..) => {}
+            ResultChange::Truth(..) | ResultChange::Unapproved(..) => {}
         }
     }
 

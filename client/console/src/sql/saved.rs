@@ -19,9 +19,9 @@ macro_rules! saved_queries {
 }
 
 /// The saved queries, in listing order.
-pub(crate) const ALL: [SavedQuery; 25] = saved_queries! {
-    "cases" "person" "model-decisions" "model-uses" "anomalies" "calls-by-hour" "latency" "cache" "savings" "not-cached" "completeness" "without-approval"
-    "without-policy" "waiting-for-review" "overrides" "approval-rates" "model-changes" "holds" "erased" "retractions" "counts" "drill"
+pub(crate) const ALL: [SavedQuery; 27] = saved_queries! {
+    "cases" "person" "model-decisions" "model-uses" "anomalies" "calls-by-hour" "latency" "decision-latency" "cache" "savings" "not-cached" "completeness" "without-approval"
+    "without-policy" "calls-without-policy" "waiting-for-review" "overrides" "approval-rates" "model-changes" "holds" "erased" "retractions" "counts" "drill"
     "semantic-savings" "semantic-checks" "semantic-blocks"
 };
 

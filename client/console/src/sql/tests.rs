@@ -27,7 +27,7 @@ fn add_cases(ledger: &Ledger) {
     let person = |name| ledger.client.pseudonym(name);
     let decisions = json!([
         {"id": "early", "occurred": "2019-12-31T23:59:59Z", "policy": null, "content": "why"},
-        {"id": "fine", "occurred": "2021-01-01", "person": person("ann")},
+        {"id": "fine", "occurred": "2021-01-01", "person": person("ann"), "latency_ms": 7},
         {"id": "waits", "occurred": "2021-02-01", "person": person("bo"), "candor_persons": [person("cy")], "review_required": true, "confidence": 0.5},
         {"id": "changed", "occurred": "2021-03-01", "review_required": true},
         {"id": "stated", "occurred": "2021-04-01", "override": true, "human_decision": "yes"},
@@ -55,7 +55,9 @@ fn add_cases(ledger: &Ledger) {
     let common = json!({"id": "many", "model": "rates", "policy": "p", "occurred": "2024-01-01"});
     ledger.add_all(&common, &rates.collect());
 
-    // No figure may count it.
+    // No figure may count these.
+    let trial = json!([{"id": "staged", "environment": "Staging", "prediction": "yes", "confidence": 0.1, "latency_ms": 1}]);
+    ledger.add_all(&common, &trial);
     let wrong = json!([
         {"model": "x", "confidence": 0.1, "occurred": "2019-01-01", "source_id": "row"},
         {"kind": "import_retraction", "retracted_entries": [ledger.end().0], "reason_code": "mistake"},
@@ -111,12 +113,14 @@ const RESULTS: [(&str, &str, &str); saved::ALL.len()] = [
     ("anomalies", "decision", "c waits"),
     ("calls-by-hour", "hour,calls,failed", "2025-05-14T10:00:00Z,11,1"),
     ("latency", "model,calls,half", "llm,3,20.0"),
+    ("decision-latency", "model,decisions,half", "credit,1,7.0"),
     ("cache", "model,calls,from_the_cache,tokens_in,cost", "desk,8,0,,14.5 llm,3,1,3000,"),
     ("savings input=1000 output=10000 model=llm", "percent,paid,saved", "33.3,4.0,4.0"),
     ("not-cached", "model,reason,calls", "llm,revoked,1"),
     ("completeness", "gateway,recorded,numbered,missing,without_outcome,other_actors", "g,3,5,2,1,0 sdk,2,3,1,0,1"),
     ("without-approval", "model,decisions,calls,as_stated", "rates,20,0,0 credit,2,0,4 desk,0,8,0 llm,0,3,0"),
     ("without-policy", "decision,late", "early,true"),
+    ("calls-without-policy", "decision", "s s s s s s s s c c c"),
     ("waiting-for-review", "decision", "waits"),
     ("overrides", "decision,before,after", "changed,no,yes stated,no,yes"),
     ("approval-rates", "model,prediction,share", "rates,no,0.75 rates,yes,0.25"),

@@ -4,6 +4,7 @@
 
 use anyhow::{Context as _, bail, ensure};
 use candor_records::names;
+use candor_records::view::TRIAL_ENVIRONMENTS;
 use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 
@@ -37,8 +38,14 @@ pub(super) fn translate(query: SavedQuery, params: &[(String, String)]) -> anyho
 /// Returns the expression for the entry that a row is about. A total has none.
 fn entry_of_row(query: SavedQuery) -> &'static str {
     match query.name {
-        "cases" | "holds" | "model-changes" | "model-decisions" | "model-uses"
-        | "semantic-blocks" | "without-policy" => "seq",
+        "calls-without-policy"
+        | "cases"
+        | "holds"
+        | "model-changes"
+        | "model-decisions"
+        | "model-uses"
+        | "semantic-blocks"
+        | "without-policy" => "seq",
         "anomalies" | "overrides" | "person" => "e.seq",
         "retractions" | "waiting-for-review" => "r.seq",
         "drill" => "MIN(seq)",
@@ -117,7 +124,7 @@ impl Translator<'_> {
             ] => (percentile(&self.single(fraction)?, column), rest),
             [
                 name @ ("LEAST" | "as_stored" | "as_typed" | "concerns" | "field" | "is_copy"
-                | "label" | "retracted"),
+                | "is_trial" | "label" | "retracted"),
                 "(",
                 rest @ ..,
             ] => {
@@ -158,6 +165,13 @@ impl Translator<'_> {
                 format!("COALESCE(json_extract_scalar({field}), {nested})")
             }
             ("is_copy", [table @ .., "seq"]) => format!("{}is_copy", table.concat()),
+            ("is_trial", [.., "environment"]) => {
+                let trials = TRIAL_ENVIRONMENTS.map(literal).join(", ");
+                format!(
+                    "COALESCE(lower({}) IN ({trials}), FALSE)",
+                    arguments.concat()
+                )
+            }
             ("label", ["prediction"]) => "prediction_label".to_owned(),
             ("retracted", [table @ .., "seq"]) => format!("{}is_retracted", table.concat()),
             _ => bail!("Trino cannot run `{name}({})`", arguments.concat()),

@@ -368,7 +368,8 @@ class Client(Cache):
 
         Each ID has one row: its newest decision that matches the filters of `find`, and is not
         retracted. `prediction`, the case's `result` after reviews, and its `truth` have one type,
-        so that they compare. See `find_dataframe` for `contents`.
+        so that they compare. A trial in shadow or staging yields to a live decision that matches.
+        See `find_dataframe` for `contents`.
         """
         if not self._is_local:
             self._connection.read_barrier()

@@ -22,11 +22,16 @@ _FIRST_COLUMNS = ("decision_id", *_LABEL_COLUMNS, "occurred", "truth_occurred", 
 _INTEGER = re.compile(r"-?(0|[1-9]\d{0,17})")
 _NUMBER = re.compile(r"-?(0|[1-9]\d*)(\.\d+)?")
 
+_TRIAL_ENVIRONMENTS = ("shadow", "staging")
+
 _BATCH_SIZE = 256
 
 
 class DecisionFrame(FrameBuilder):
-    """Takes decisions newest first, and keeps of each ID the newest that is not retracted."""
+    """Takes decisions newest first, and keeps of each ID the newest that is not retracted.
+
+    A trial in shadow or staging yields to a live decision.
+    """
 
     def __init__(self, roles: Sequence[str], decisions: list[Recorded]) -> None:
         super().__init__(roles)
@@ -36,7 +41,7 @@ class DecisionFrame(FrameBuilder):
         self._truth_times: list[str | None] = []
 
         self._candidates: dict[str | None, list[Recorded]] = {}
-        for decision in reversed(decisions):
+        for decision in sorted(reversed(decisions), key=_is_live):
             if decision.decision_id is not None:
                 self._candidates.setdefault(decision.decision_id, []).append(decision)
 
@@ -85,6 +90,10 @@ class DecisionFrame(FrameBuilder):
         if self._reads_texts_as_input and "input" not in stored and "texts" in stored:
             roles.append("texts")
         return roles
+
+
+def _is_live(decision: Recorded) -> bool:
+    return str(decision.fields.get("environment")).lower() not in _TRIAL_ENVIRONMENTS
 
 
 def _with_texts_as_input(row: dict[str, Any]) -> dict[str, Any]:

@@ -66,7 +66,7 @@ impl Cause {
                 }
                 // A missed deadline is no such cause: it adds no entry, so a step that was recorded
                 // before it would seem to cover it.
-                Question::Reconstructable if !finding.lacks_required_record => {
+                Question::Reconstructable if !finding.lacks_required_record() => {
                     finding.cites.first()?.to_string()
                 }
                 _ => return None,

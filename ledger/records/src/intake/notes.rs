@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::Intake;
 use crate::fields::field_of;
 use crate::label::Label;
-use crate::privacy::{PrivacyPolicy, is_permanent_line};
+use crate::privacy::{Fields, PrivacyPolicy, is_permanent_line};
 use crate::schema::{RecordKind, field};
 
 /// The names of the notes. They follow from the other fields, so they tell no two records apart.
@@ -25,13 +25,17 @@ impl Intake<'_> {
         let mut names = Vec::new();
         let mut results = Vec::new();
         for (name, value) in &self.fields.erasable {
-            if self.missed_type(name, value, &policy).is_none() {
+            let is_evaluation = field_of(name) == field::EVALUATIONS.name()
+                && self.reader.kind == RecordKind::Model.name();
+            if !(is_evaluation && has_unmeasured_failure(value))
+                && self.missed_type(name, value, &policy).is_none()
+            {
                 continue;
             }
 
             let name = field_of(name);
             names.push(Value::from(name));
-            if name == field::EVALUATIONS.name() && self.reader.kind == RecordKind::Model.name() {
+            if is_evaluation {
                 let items = value
                     .as_array()
                     .map_or(std::slice::from_ref(value), Vec::as_slice);
@@ -45,6 +49,31 @@ impl Intake<'_> {
             }
         }
     }
+}
+
+/// Makes a model's evaluations erasable if one failed without a number, as with a NaN. The schema
+/// would refuse the record, and so lose the failure, which the note now keeps.
+pub(super) fn keep_unmeasured_failure(kind: &str, fields: &mut Fields) {
+    let name = field::EVALUATIONS.name();
+    if kind == RecordKind::Model.name()
+        && fields
+            .permanent
+            .get(name)
+            .is_some_and(has_unmeasured_failure)
+        && let Some(evaluations) = fields.permanent.remove(name)
+    {
+        fields.erasable.insert(name.to_owned(), evaluations);
+    }
+}
+
+fn has_unmeasured_failure(evaluations: &Value) -> bool {
+    evaluations.as_array().into_iter().flatten().any(|item| {
+        let value = item.get("value").unwrap_or(&Value::Null);
+        let number = value.as_f64().or_else(|| value.as_str()?.parse().ok());
+        let result = evaluation_result(item);
+        !number.is_some_and(f64::is_finite)
+            && result.is_some_and(|result| result.get("passed") == Some(&Value::Bool(false)))
+    })
 }
 
 /// Reduces a measurement to its metric and whether it passed. A name that cannot be permanent gives

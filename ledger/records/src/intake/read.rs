@@ -52,7 +52,7 @@ impl Reader<'_> {
         {
             fields
                 .entry(field::OUTCOME_ACTION.name())
-                .or_insert_with(|| "observed".into());
+                .or_insert_with(|| crate::trials::OBSERVED.into());
         }
     }
 

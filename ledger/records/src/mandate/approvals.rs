@@ -14,14 +14,17 @@ use super::reading::Reading;
 use super::{Mandate, is_not_after, seconds};
 use crate::json;
 use crate::privacy::ERASABLE_FIELDS_ROLE;
+use crate::rules::Rule;
 use crate::schema::{ModelEvent, RecordKind, field};
 use crate::view::{Record, Revision};
 
 pub(super) mod duties;
 mod evaluations;
+mod meanings;
 
 use duties::{Author, Standing, deciders};
 use evaluations::Evaluations;
+use meanings::Meanings;
 
 impl ModelEvent {
     /// Returns whether the event ends an approval.
@@ -35,6 +38,7 @@ impl ModelEvent {
 pub struct Approvals {
     /// The events by model name and version, in the order in which they occurred.
     models: BTreeMap<String, BTreeMap<String, Vec<Event>>>,
+    meanings: Meanings,
     roles: Roles,
     /// The tenant's earlier lists of approvers, each under the entry that replaced it.
     former_approvers: BTreeMap<Seq, Vec<String>>,
@@ -106,6 +110,10 @@ impl Approvals {
             return;
         };
 
+        if self.revision.has(Rule::Vocabulary) {
+            self.add_meanings(&model.name, entry);
+        }
+
         let versions = self.models.entry(model.name.clone()).or_default();
         let events = versions.entry(model.version.clone()).or_default();
         // An entry that was added before is found, and so counts once.
@@ -174,6 +182,21 @@ impl Approvals {
             .flat_map(BTreeMap::values)
             .flatten()
             .any(|event| event.mandate.is_some())
+    }
+
+    /// Returns whether further uses of a model version fall under a mandate by an accepted approver.
+    #[doc(hidden)]
+    pub fn has_mandate_for(&self, model: &Model, approvers: &[String]) -> bool {
+        let lifecycle = self.lifecycle(&model.name, &model.version);
+        let latest = lifecycle.iter().rfind(|event| {
+            let is_withdrawal = event.kind.is_some_and(ModelEvent::is_withdrawal);
+            is_withdrawal || (event.is_approval() && !self.is_void_in(lifecycle, event))
+        });
+        latest.is_some_and(|event| {
+            event.is_approval()
+                && event.terms().is_some()
+                && self.accepts(&event.actor, event.seq, approvers)
+        })
     }
 
     /// Returns the latest mandate that preceded a decision, with the entry of its approval.

@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use candor_ledger::ids::Seq;
 
 use super::approvals::Approvals;
+use super::interpretation::Interpretation;
+use super::judgement::{Answer, Cause, Finding, Question};
 use super::outcomes::agrees;
 use super::reading::Reading;
-use super::rules::Rule;
 use crate::case::Case;
 use crate::label::Label;
+use crate::rules::Rule;
 use crate::schema::{RecordKind, field};
 use crate::trials::{self, outcome_action};
 use crate::view::Record;
@@ -32,10 +34,9 @@ impl Approvals {
         self.latest(model_use, category, Reading::Timely).is_ok()
     }
 
-    /// Returns the trials among a case's records that took no effect. A version on trial seldom has
-    /// a mandate, so those of the case's other decisions tell what its outcomes mean too.
-    pub(super) fn without_effect(&self, records: &[Record<'_>]) -> BTreeSet<Seq> {
-        if !self.revision().has(Rule::Trials) || !records.iter().any(|record| record.is_trial()) {
+    /// Returns the trials among a case's records that took no effect.
+    fn without_effect(&self, records: &[Record<'_>]) -> BTreeSet<Seq> {
+        if !records.iter().any(|record| record.is_trial()) {
             return BTreeSet::new();
         }
 
@@ -44,9 +45,76 @@ impl Approvals {
             .filter(|record| record.is_a(RecordKind::Decision))
             .filter_map(|record| self.mandate_of(*record))
             .collect();
-        trials::without_effect(records, |action, result| {
+        trials::without_effect(self.revision(), records, |action, result| {
             mandates.values().any(|terms| terms.maps(action, result))
         })
+    }
+
+    /// Returns those of a case's records that are judged. A trial is only if it stands alone, and
+    /// its version has a mandate.
+    pub(super) fn judged<'e>(&self, records: &[Record<'e>]) -> Vec<Record<'e>> {
+        let without_effect = self.without_effect(records);
+        let mut judged = records.to_vec();
+        judged.retain(|record| !without_effect.contains(&record.entry.seq));
+        if !self.is_trial(records) {
+            return judged;
+        }
+
+        judged.retain(|record| !record.is_model_use() || self.mandate_of(*record).is_some());
+        if !judged.iter().any(|record| record.is_model_use()) {
+            judged.clear();
+        }
+        judged
+    }
+
+    /// Returns whether a case's verdict is counted apart from those on real use.
+    pub(super) fn is_trial(&self, records: &[Record<'_>]) -> bool {
+        self.revision().has(Rule::TrialsStayTrials) && trials::stand_alone(records.iter().copied())
+    }
+
+    /// Objects to an outcome that agrees with a trial, and with nothing else.
+    pub(super) fn trial_objection(
+        &self,
+        records: &[Record<'_>],
+        approvers: &[String],
+    ) -> Option<Finding> {
+        let decisions = || {
+            records
+                .iter()
+                .filter(|record| record.is_a(RecordKind::Decision))
+        };
+        if !self.revision().has(Rule::TrialsStayTrials)
+            || !decisions().any(|record| record.is_trial())
+        {
+            return None;
+        }
+
+        // A version on trial seldom has a mandate, so the other decisions tell what outcomes mean too.
+        let mut by_terms = BTreeMap::new();
+        for decision in decisions() {
+            let (approval, mandate) = self.mandate_of(*decision).unzip();
+            by_terms.insert((decision.get(field::MODEL), approval), (*decision, mandate));
+        }
+        let (outcome, matched) = trials::first_match(records, |outcome, action, result| {
+            by_terms.values().any(|terms| {
+                Interpretation::new(outcome, *terms, self, approvers).carries_out(action, result)
+            })
+        })?;
+
+        let reason = format!(
+            "the outcome `{}` agrees only with a decision that is labelled as a trial",
+            outcome_action(outcome)?
+        );
+        let cites = &[matched.last()?.entry.seq];
+        let mut finding = Finding::new(
+            Question::WithinBounds,
+            Answer::NotEvidenced,
+            outcome,
+            cites,
+            reason,
+        );
+        finding.cause = Some(Cause::MatchedTrial);
+        Some(finding)
     }
 }
 
@@ -56,6 +124,7 @@ impl<'e> Case<'e> {
     #[must_use]
     pub fn under(mut self, approvals: &Approvals) -> Self {
         let records: Vec<_> = self.records().collect();
+        self.set_revision(approvals.revision());
         self.set_without_effect(approvals.without_effect(&records));
         self
     }
@@ -63,21 +132,40 @@ impl<'e> Case<'e> {
     /// Compares the outcomes with the result that stands. Returns `None` if none does.
     #[doc(hidden)]
     pub fn execution(&self, approvals: &Approvals) -> Option<Execution<'e>> {
+        self.execution_for(approvals, &[])
+    }
+
+    /// Like [`Self::execution`], with the verifier's list of approvers.
+    #[doc(hidden)]
+    pub fn execution_for(
+        &self,
+        approvals: &Approvals,
+        approvers: &[String],
+    ) -> Option<Execution<'e>> {
         let result = self.result()?;
         let decision = self.decision()?;
-        let mandate = approvals.mandate_of(decision).map(|(_, terms)| terms);
-        let actions: Vec<_> = self
+        let terms = (
+            decision,
+            approvals.mandate_of(decision).map(|(_, terms)| terms),
+        );
+
+        let seq = decision.entry.seq;
+        let first_filed = self.refiled().get(&seq).copied().unwrap_or(seq);
+        let outcomes: Vec<_> = self
             .effective_records()
-            .filter(|record| record.entry.seq > decision.entry.seq)
-            .filter_map(outcome_action)
+            .filter(|record| record.entry.seq > first_filed)
+            .filter_map(|record| Some((record, outcome_action(record)?)))
             .collect();
 
-        let agreeing = actions
-            .iter()
-            .find(|action| agrees(mandate, action, &result));
+        let agreeing = outcomes.iter().find(|(outcome, action)| {
+            let interpretation = Interpretation::new(*outcome, terms, approvals, approvers);
+            agrees(interpretation, action, &result)
+        });
         Some(Execution {
             is_carried_out: agreeing.is_some(),
-            action: agreeing.or(actions.first()).cloned(),
+            action: agreeing
+                .or(outcomes.first())
+                .map(|(_, action)| action.clone()),
         })
     }
 }

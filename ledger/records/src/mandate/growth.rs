@@ -22,10 +22,11 @@ use super::judgement::Judgement;
 use super::uses::uses;
 use crate::case::Case;
 use crate::copies::CopyFinder;
+use crate::repeats::{is_early, is_repeatable, is_same_decision};
 use crate::retraction::is_retraction;
 use crate::review::{Review, ReviewAction};
 use crate::schema::{RecordKind, field};
-use crate::trials::outcome_action;
+use crate::trials::{self, has_erasable_action, outcome_action};
 use crate::view::Record;
 
 mod classes;
@@ -39,6 +40,9 @@ pub struct GrowingCase {
     classes: BTreeMap<Class, Members>,
     /// The first record of each class, and each required one that occurred before all of its class.
     kept: BTreeMap<Seq, Entry>,
+    /// The first decisions and reviews, if a decision among them may be a repeat. With these, each
+    /// part of the case finds the same repeats as the whole.
+    early: Vec<Entry>,
     /// Each use that occurred later than all before it.
     latest_uses: Vec<(Micros, Seq)>,
     own_calls: OwnCalls,
@@ -79,13 +83,13 @@ impl GrowingCase {
     /// Returns `None` for a case that is always judged as a whole: one with a retraction, with a
     /// decision on trial, or with a review that was recorded before its decision.
     pub fn new(case: &Case<'_>, approvals: &Approvals) -> Option<Self> {
-        let is_early = |review: &Review<'_>| {
+        let precedes_decision = |review: &Review<'_>| {
             let seq = review.record.entry.seq;
             review
                 .decision
                 .is_some_and(|decision| decision.entry.seq > seq)
         };
-        if case.entries().any(needs_whole_case) || case.reviews().iter().any(is_early) {
+        if case.entries().any(needs_whole_case) || case.reviews().iter().any(precedes_decision) {
             return None;
         }
 
@@ -101,6 +105,16 @@ impl GrowingCase {
             growing.index(*record, class, member);
         }
 
+        if may_have_repeats(&records) {
+            let deciding = records.iter().filter(|record| {
+                is_early(**record)
+                    && (record.is_a(RecordKind::Decision) || record.is_a(RecordKind::Review))
+            });
+            growing.early = deciding.map(|record| record.entry.clone()).collect();
+        }
+        let repeats = case.repeats();
+        growing.decisions.retain(|seq| !repeats.contains_key(seq));
+
         growing.own_calls.update(&records, approvals, |_| true);
         growing.dated_after_stop = dated_after_stop(&records);
         Some(growing)
@@ -109,7 +123,8 @@ impl GrowingCase {
     /// Takes in the case's next entries, and returns the earlier ones that [`Self::judge`] needs.
     /// After `None`, this value is useless, and the case must be judged as a whole.
     pub fn add(&mut self, added: &[Entry], approvals: &Approvals) -> Option<Vec<Seq>> {
-        if added.iter().any(needs_whole_case) {
+        let may_repeat = added.iter().filter_map(Record::of).any(is_repeatable);
+        if may_repeat || added.iter().any(needs_whole_case) {
             return None;
         }
 
@@ -140,7 +155,8 @@ impl GrowingCase {
         approvers: &[String],
         as_of: Micros,
     ) -> Option<Extension<'e>> {
-        let case = Case::new(self.kept.values().chain(earlier).chain(added));
+        let known = self.kept.values().chain(&self.early);
+        let case = Case::new(known.chain(earlier).chain(added));
 
         // A record is compared with a limited number of calls, so fewer calls can group differently.
         let tools: Vec<_> = case.records_of(RecordKind::Tool).collect();
@@ -169,7 +185,7 @@ impl GrowingCase {
         let seq = record.entry.seq;
         if record.is_a(RecordKind::Decision) {
             self.decisions.insert(seq);
-        } else if outcome_action(record).is_some() {
+        } else if outcome_action(record).is_some() || has_erasable_action(record) {
             self.outcomes.insert(seq);
         }
 
@@ -377,6 +393,7 @@ impl OwnCalls {
         approvals: &Approvals,
         is_judged: impl Fn(Seq) -> bool,
     ) {
+        let has_live_use = !trials::stand_alone(records.iter().copied());
         for (number, reading) in READINGS.into_iter().enumerate() {
             for model_use in uses(records, approvals, reading) {
                 let record = model_use.record;
@@ -388,7 +405,7 @@ impl OwnCalls {
                 let authority = record.get(field::AUTHORITY).map(str::to_owned);
                 let terms = (number, approval_of(&model_use), authority);
                 let calls = self.0.entry(terms).or_default();
-                if model_use.is_step || record.is_trial() {
+                if model_use.is_step || (record.is_trial() && has_live_use) {
                     calls.remove(&seq);
                 } else {
                     calls.insert(seq);
@@ -402,6 +419,24 @@ impl OwnCalls {
 fn needs_whole_case(entry: &Entry) -> bool {
     let is_trial = |record: Record<'_>| record.is_a(RecordKind::Decision) && record.is_trial();
     is_retraction(entry) || Record::of(entry).is_some_and(is_trial)
+}
+
+fn may_have_repeats(records: &[Record<'_>]) -> bool {
+    let mut earlier = Vec::new();
+    for decision in records
+        .iter()
+        .copied()
+        .filter(|record| is_repeatable(*record))
+    {
+        if earlier
+            .iter()
+            .any(|first| is_same_decision(*first, decision))
+        {
+            return true;
+        }
+        earlier.push(decision);
+    }
+    false
 }
 
 fn is_stop(record: Record<'_>) -> bool {

@@ -5,19 +5,18 @@ use std::collections::BTreeMap;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::Role;
 
-use super::Mandate;
 use super::approvals::Approvals;
 use super::approvals::duties::{Author, Standing};
+use super::interpretation::{Interpretation, Interpreter};
 use super::judgement::Answer::{self, No, NotEvidenced, Yes};
 use super::judgement::Finding;
 use super::judgement::Question::WithinBounds;
-use super::outcome_map::{carries_out, has_map};
-use super::uses::mandates_by_entry;
 use super::uses::{ModelUse, all_deciders};
 use crate::label::Label;
-use crate::review::{self, Review, ReviewAction};
+use crate::review::{Review, ReviewAction};
+use crate::rules::Rule;
 use crate::schema::{RecordKind, Status, field};
-use crate::trials::outcome_action;
+use crate::trials::{has_erasable_action, outcome_action};
 use crate::view::{Record, Revision, value_text};
 
 /// The words in an outcome's action which say that the decision was not carried out.
@@ -51,8 +50,10 @@ const CARRIED_OUT: [&str; 9] = [
 /// Returns the objections to the overrides of a case, and to what followed its stops.
 pub(super) fn objections(
     records: &[Record<'_>],
+    reviews: &[Review<'_>],
     uses: &[ModelUse<'_>],
     approvals: &Approvals,
+    interpreter: &Interpreter<'_>,
 ) -> Vec<Finding> {
     if uses.is_empty() {
         return Vec::new();
@@ -63,12 +64,17 @@ pub(super) fn objections(
         .filter(|model_use| model_use.is_answered)
         .map(|model_use| (model_use.record.entry.seq, model_use))
         .collect();
-    let reviews = review::collect(records.iter().copied());
     let mut findings: Vec<_> = reviews
         .iter()
         .filter_map(|review| forbidden_result(review, &by_seq))
         .collect();
-    findings.extend(ignored_stops(records, &reviews, uses, approvals));
+    findings.extend(ignored_stops(
+        records,
+        reviews,
+        uses,
+        approvals,
+        interpreter,
+    ));
     findings
 }
 
@@ -103,6 +109,7 @@ fn ignored_stops(
     reviews: &[Review<'_>],
     uses: &[ModelUse<'_>],
     approvals: &Approvals,
+    interpreter: &Interpreter<'_>,
 ) -> Vec<Finding> {
     let is_stop = |review: &&Review<'_>| review.action == Some(ReviewAction::Stop);
     let Some(first_stop) = reviews.iter().find(is_stop) else {
@@ -113,7 +120,7 @@ fn ignored_stops(
     let standing =
         |review: &Review<'_>| approvals.standing(Author::of(review.record), Role::Review, &actors);
 
-    let mandates = mandates_by_entry(uses);
+    let revision = approvals.revision();
     let mut findings = Vec::new();
     let mut state = StopState::default();
     let mut upcoming = reviews
@@ -131,9 +138,10 @@ fn ignored_stops(
         let is_dated_after = record.entry.seq < first_stop.record.entry.seq
             && record.occurred() > first_stop.record.occurred()
             && reviews.last().is_some_and(|last| is_stop(&last));
-        let earlier = mandates.range(..record.entry.seq).next_back();
-        let mandate = earlier.and_then(|(_, mandate)| *mandate);
-        let judge = |stop, is_lifted| judge_after_stop(*record, stop, mandate, is_lifted);
+        let judge = |stop, is_lifted| {
+            let interpretation = interpreter.interpret(*record);
+            judge_after_stop(*record, stop, interpretation, is_lifted, revision)
+        };
         findings.extend(match state.independent.or(state.stated) {
             Some(stop) => judge(stop, false),
             None if is_dated_after => judge(first_stop, false),
@@ -175,13 +183,17 @@ impl<'r, 'e> StopState<'r, 'e> {
 fn judge_after_stop(
     record: Record<'_>,
     stop: &Review<'_>,
-    mandate: Option<&Mandate>,
+    interpretation: Interpretation<'_>,
     is_lifted: bool,
+    revision: Revision,
 ) -> Option<Finding> {
+    // Without a stopped result, as in a chat, any result that is carried out may be the stopped one.
+    let is_comparable = stop.before.is_some() || interpretation.stated_results().next().is_none();
+    let is_unreadable = revision.has(Rule::OutcomesNeedMeaning) && has_erasable_action(record);
     let (answer, what) = match record.kind()? {
-        RecordKind::Outcome if has_map(mandate) => {
+        RecordKind::Outcome if interpretation.is_known() && is_comparable && !is_unreadable => {
             let action = outcome_action(record)?;
-            if !carries_out(mandate, &action, stop.before.as_ref()?) {
+            if !interpretation.carries_out(&action, stop.before.as_ref()?) {
                 return None;
             }
             (

@@ -12,19 +12,21 @@ use super::due::DueRecord;
 use super::evidence::Evidence;
 use super::judgement::Answer::{No, NotEvidenced, Yes};
 use super::judgement::Question::{Reconstructable, Usual, WithinBounds};
-use super::judgement::{Answer, Finding, Judgement, Question, Rating};
+use super::judgement::{Answer, Cause, Finding, Judgement, Question, Rating};
 use super::reading::Reading;
-use super::rules::Rule;
-use super::uses::{ModelUse, mandates, uses};
-use super::{interventions, outcomes, seconds, tools};
+use super::uses::{ModelUse, join_repeats, mandates, uses};
+use super::{seconds, tools};
 use crate::case::Case;
+use crate::repeats;
 use crate::retraction::{self, is_undated_import};
+use crate::rules::Rule;
 use crate::schema::RecordKind;
 use crate::view::{Record, Revision};
 
 mod approved;
 mod authorised;
 mod bounds;
+mod oversight;
 mod reconstructable;
 mod retractions;
 mod reviews;
@@ -144,12 +146,12 @@ fn judge_all(
     approvers: &[String],
     as_of: Micros,
 ) -> Judgement {
-    let mut records: Vec<_> = case.iter().filter_map(|entry| Record::of(entry)).collect();
-    let mut trials = BTreeSet::new();
-    if revision.has(Rule::Trials) {
-        trials = approvals.without_effect(&records);
-        records.retain(|record| !trials.contains(&record.entry.seq));
-    }
+    let all: Vec<_> = case.iter().filter_map(|entry| Record::of(entry)).collect();
+    let records = if revision.has(Rule::Trials) {
+        approvals.judged(&all)
+    } else {
+        all.clone()
+    };
 
     let index = CaseIndex::new(case, &records, approvals);
     let findings_under = |reading| {
@@ -180,11 +182,16 @@ fn judge_all(
         findings_under(Reading::V1)
     };
 
+    if revision.has(Rule::TrialsStayTrials) {
+        findings.extend(approvals.trial_objection(&all, approvers));
+    }
+
     findings.sort_by(|left, right| sort_key(left).cmp(&sort_key(right)));
     findings.dedup();
     Judgement {
         findings,
-        has_trials: !trials.is_empty(),
+        has_trials: records.len() < all.len(),
+        is_trial: revision.has(Rule::TrialsStayTrials) && approvals.is_trial(&all),
     }
 }
 
@@ -270,7 +277,9 @@ struct Judge<'a> {
 impl<'a> Judge<'a> {
     fn run(mut self, approvers: &[String]) -> Vec<Finding> {
         let approvals = self.approvals;
-        let uses = uses(self.records, approvals, self.reading);
+        let refiled = repeats::refiled(self.revision, self.records.iter().copied());
+        let mut uses = uses(self.records, approvals, self.reading);
+        join_repeats(&mut uses, &refiled);
         let mandates = mandates(&uses);
         let judged: BTreeMap<_, _> = uses
             .iter()
@@ -301,16 +310,7 @@ impl<'a> Judge<'a> {
         for finding in tools::objections(self.records, &uses, approvals, self.revision) {
             self.push(finding);
         }
-        if self.revision.has(Rule::Interventions) {
-            for finding in interventions::objections(self.records, &uses, approvals) {
-                self.push(finding);
-            }
-        }
-        if self.revision.has(Rule::OutcomesAreCompared) {
-            for finding in outcomes::objections(self.records, &uses, approvals) {
-                self.push(finding);
-            }
-        }
+        self.check_oversight(&uses, approvers);
         for model_use in uses.iter().filter(|model_use| model_use.is_answered) {
             self.check_approved(model_use, approvals);
             if !model_use.is_step {
@@ -437,7 +437,7 @@ impl<'a> Judge<'a> {
         let reason = format!("{what} {}", shortfall.reason);
         let mut finding = Finding::new(question, shortfall.answer, due.model_use, &cites, reason);
         finding.deadline = shortfall.deadline;
-        finding.lacks_required_record = shortfall.is_absent;
+        finding.cause = shortfall.is_absent.then_some(Cause::AbsentRecord);
         self.push(finding);
     }
 }

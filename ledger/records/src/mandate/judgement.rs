@@ -72,7 +72,16 @@ pub struct Finding {
     pub deadline: Option<Micros>,
     as_stated: bool,
     is_required: bool,
-    pub(crate) lacks_required_record: bool,
+    pub(super) cause: Option<Cause>,
+}
+
+/// A cause of a finding that readers treat apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// No valid record of a required kind has arrived.
+    AbsentRecord,
+    /// An outcome agrees only with a trial.
+    MatchedTrial,
 }
 
 /// The findings about a case. Its `Display` output is safe to print.
@@ -81,8 +90,9 @@ pub struct Finding {
 pub struct Judgement {
     /// The findings, by question and then by entry.
     pub findings: Vec<Finding>,
-    /// Whether the case has trials, which are not judged.
+    /// Whether the case has records that were not judged, because they are trials.
     pub(super) has_trials: bool,
+    pub(super) is_trial: bool,
 }
 
 impl Question {
@@ -190,7 +200,7 @@ impl Finding {
             deadline: None,
             as_stated: false,
             is_required: true,
-            lacks_required_record: false,
+            cause: None,
         }
     }
 
@@ -222,7 +232,17 @@ impl Finding {
     pub fn is_review_overdue(&self) -> bool {
         self.question == Question::WithinBounds
             && self.answer == Answer::No
-            && self.lacks_required_record
+            && self.lacks_required_record()
+    }
+
+    /// Returns whether it objects to an outcome that agrees only with a trial.
+    #[doc(hidden)]
+    pub fn is_about_trial(&self) -> bool {
+        self.cause == Some(Cause::MatchedTrial)
+    }
+
+    pub(crate) fn lacks_required_record(&self) -> bool {
+        self.cause == Some(Cause::AbsentRecord)
     }
 
     /// Returns the answer for people.
@@ -286,14 +306,26 @@ impl Judgement {
         self.rating().is_as_stated()
     }
 
+    /// Returns whether all decisions and calls of the case are from `shadow` or `staging`. Count
+    /// such a verdict apart from those on real use.
+    pub fn is_trial(&self) -> bool {
+        self.is_trial
+    }
+
     /// Returns the judgement as every program prints it in JSON.
     pub fn to_json(&self) -> Value {
         let findings: Vec<_> = self.findings.iter().map(Finding::to_json).collect();
-        json!({
+        let mut json = json!({
             "governed": self.governed().name(),
             "as_stated": self.is_as_stated(),
             "findings": findings,
-        })
+        });
+        if self.is_trial
+            && let Some(members) = json.as_object_mut()
+        {
+            members.insert("trial".to_owned(), true.into());
+        }
+        json
     }
 }
 
@@ -348,8 +380,14 @@ impl fmt::Display for Judgement {
         if self.findings.is_empty() && self.has_trials {
             return writeln!(
                 f,
-                "  Its decisions and calls are from shadow or staging, and took no effect."
+                "  Its decisions and calls are from shadow or staging, and no mandate applies to them."
             );
+        }
+        if self.is_trial {
+            writeln!(
+                f,
+                "  This is a trial in shadow or staging, which is counted apart."
+            )?;
         }
         if self.findings.is_empty() {
             return writeln!(f, "  No decision or answered model call is recorded.");

@@ -9,9 +9,10 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use crate::label::Label;
-use crate::schema::field;
+use crate::rules::Rule;
+use crate::schema::{RecordKind, field};
 use crate::view::{Record, Revision, SHIPPING_ALLOWANCE, is_not_after, seconds};
-use crate::{names, typed};
+use crate::{fields, names, typed};
 
 mod approvals;
 mod documents;
@@ -19,6 +20,7 @@ mod due;
 mod effect;
 mod evidence;
 mod growth;
+mod interpretation;
 mod interventions;
 mod judge;
 mod judgement;
@@ -29,11 +31,12 @@ mod preview;
 mod reading;
 mod reference;
 mod requirements;
-pub(crate) mod rules;
 #[cfg(test)]
 mod tests;
 mod tools;
 mod uses;
+mod vocabulary;
+mod warnings;
 mod windows;
 mod words;
 
@@ -56,6 +59,7 @@ pub use reference::{Histogram, Limit, Reference, Tail};
 pub use requirements::{Requirement, ReviewState};
 use tools::Tools;
 pub use tools::is_alias_of;
+pub use vocabulary::{Meaning, Vocabulary};
 pub use words::Term;
 
 /// The most approvers that a mandate can require. Later approvals of the version need as many.
@@ -184,6 +188,16 @@ impl Mandate {
         let documents = documents.map_err(|_| "`documents` must be a list of names")?;
         mandate.requires.documents = documents.unwrap_or_default();
         mandate.requires.approvers = approvers.as_ref().map(parse_approvers).transpose()?;
+
+        if revision.has(Rule::FieldAliases) {
+            let bounded = mandate
+                .bounds
+                .iter_mut()
+                .filter_map(|bound| bound.field.as_mut());
+            bounded
+                .chain(&mut mandate.requires.fields)
+                .for_each(resolve_alias);
+        }
 
         for (number, bound) in (1..).zip(&mandate.bounds) {
             let checked = bound.check();
@@ -334,6 +348,23 @@ impl<'de> Deserialize<'de> for Decimal {
         let invalid = || D::Error::custom(format!("`{text}` is not a number"));
         number(&text).map(Self).ok_or_else(invalid)
     }
+}
+
+/// Renames a field such as `explanationRef`, as the intake does in a record.
+fn resolve_alias(path: &mut String) {
+    let name = path.split('.').next().unwrap_or_default();
+    let field = fields::field_of(name);
+    if !is_field_of_uses(name) && is_field_of_uses(field) {
+        *path = path.replacen(name, field, 1);
+    }
+}
+
+/// Returns whether the schema of decisions or that of model calls has a field.
+fn is_field_of_uses(name: &str) -> bool {
+    let kinds = [RecordKind::Decision, RecordKind::Inference];
+    kinds
+        .iter()
+        .any(|kind| fields::type_of(kind.name(), name).is_some())
 }
 
 fn parse_approvers(value: &Value) -> Result<usize, String> {

@@ -59,19 +59,3 @@ impl Mandate {
         listed.chain(mapped.cloned()).collect()
     }
 }
-
-/// Returns whether an outcome has a result's own label, or the mandate maps it to that result.
-pub(super) fn carries_out(
-    mandate: Option<&Mandate>,
-    action: &Label<'_>,
-    result: &Label<'_>,
-) -> bool {
-    action == result
-        || action.as_str().eq_ignore_ascii_case(result.as_str())
-        || mandate.is_some_and(|mandate| mandate.maps(action, result))
-}
-
-/// Returns whether a mandate says itself what outcomes mean, so that no English word is read.
-pub(super) fn has_map(mandate: Option<&Mandate>) -> bool {
-    mandate.is_some_and(|mandate| mandate.outcomes.is_some())
-}

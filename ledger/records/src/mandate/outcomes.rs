@@ -5,20 +5,19 @@ use std::collections::BTreeMap;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::Role;
 
-use super::Mandate;
 use super::approvals::Approvals;
 use super::approvals::duties::{Author, Standing};
+use super::interpretation::{Interpretation, Interpreter};
 use super::interventions::{HALTED, words};
 use super::judgement::Answer::{self, No, NotEvidenced};
 use super::judgement::Finding;
 use super::judgement::Question::WithinBounds;
-use super::outcome_map::{carries_out, has_map};
-use super::rules::Rule;
-use super::uses::{ModelUse, all_deciders, mandates_by_entry};
+use super::uses::{ModelUse, all_deciders};
 use crate::label::Label;
-use crate::review::{self, Review, ReviewAction};
+use crate::review::{Review, ReviewAction};
+use crate::rules::Rule;
 use crate::schema::{RecordKind, field};
-use crate::view::{Record, is_not_after, value_text};
+use crate::view::{Record, Revision, is_not_after, value_text};
 
 mod progress;
 
@@ -63,17 +62,19 @@ struct Rulings<'r, 'e> {
 /// reviews whose author had not seen the latest change.
 pub(super) fn objections(
     records: &[Record<'_>],
+    (reviews, repeats): (&[Review<'_>], &BTreeMap<Seq, Seq>),
     uses: &[ModelUse<'_>],
     approvals: &Approvals,
+    interpreter: &Interpreter<'_>,
+    revision: Revision,
 ) -> Vec<Finding> {
-    let reviews = review::collect(records.iter().copied());
+    let needs_meaning = revision.has(Rule::OutcomesNeedMeaning);
     let follows_result = approvals.revision().has(Rule::OutcomesFollowResults);
     if uses.is_empty() || (reviews.is_empty() && !follows_result) {
         return Vec::new();
     }
 
     let deciders = all_deciders(uses);
-    let mandates = mandates_by_entry(uses);
     let mut by_seq = BTreeMap::<Seq, Vec<_>>::new();
     for review in reviews.iter().filter(|review| review.action.is_some()) {
         // One that reached the ledger first takes effect with its decision.
@@ -89,22 +90,18 @@ pub(super) fn objections(
     let mut unreviewed = Vec::new();
     let mut rulings = Rulings::default();
     let mut last_change = Seq(0);
-    let mut progress = Progress::default();
+    let mut progress = Progress::new(None, needs_meaning);
     for record in records {
         let seq = record.entry.seq;
         if record.is_a(RecordKind::Outcome) && follows_result {
-            let mandate = mandates
-                .range(..seq)
-                .next_back()
-                .and_then(|(_, terms)| *terms);
-            progress.add_outcome(*record, rulings.latest(), mandate);
+            progress.add_outcome(*record, rulings.latest(), interpreter.interpret(*record));
         } else if record.is_a(RecordKind::Outcome) {
             findings.extend(
                 rulings
                     .binding()
                     .and_then(|review| judge_outcome(*record, review)),
             );
-        } else if record.is_a(RecordKind::Decision) {
+        } else if record.is_a(RecordKind::Decision) && !progress.is_about(repeats.get(&seq)) {
             rulings.decide_again();
             unreviewed.extend(
                 rulings
@@ -112,7 +109,8 @@ pub(super) fn objections(
                     .and_then(|review| judge_decision(*record, review)),
             );
             last_change = seq;
-            findings.extend(std::mem::replace(&mut progress, Progress::of(*record)).finish());
+            let next = Progress::new(Some(*record), needs_meaning);
+            findings.extend(std::mem::replace(&mut progress, next).finish());
         }
 
         for review in by_seq.remove(&seq).unwrap_or_default() {
@@ -214,11 +212,15 @@ fn against_review(
 }
 
 /// Returns whether an outcome carries out a result. Without a map, the default words count too.
-pub(super) fn agrees(mandate: Option<&Mandate>, action: &Label<'_>, result: &Label<'_>) -> bool {
-    if carries_out(mandate, action, result) {
+pub(super) fn agrees(
+    interpretation: Interpretation<'_>,
+    action: &Label<'_>,
+    result: &Label<'_>,
+) -> bool {
+    if interpretation.carries_out(action, result) {
         return true;
     }
-    if has_map(mandate) {
+    if interpretation.is_known() {
         return false;
     }
 
@@ -260,6 +262,11 @@ fn contradiction(action: &str, review: &Review<'_>) -> Option<Answer> {
     };
     let is_opposite = expected.is_some_and(|granted| is_granting(&action_words) == Some(!granted));
     (is_named(&former) || is_opposite).then_some(NotEvidenced)
+}
+
+/// Returns whether the default words say that nothing was carried out.
+fn is_halted(action: &Label<'_>) -> bool {
+    has_any(&words(action.as_str()), &HALTED)
 }
 
 /// Returns `None` unless the words clearly grant or refuse.

@@ -8,11 +8,12 @@ use super::approvals::Approvals;
 use super::due::is_in_order;
 use super::evidence::Evidence;
 use super::reading::Reading;
-use super::rules::Rule;
-use super::uses::{ModelUse, uses};
+use super::uses::{ModelUse, join_repeats, uses};
 use super::{deadline, with_allowance};
 use crate::case::Case;
+use crate::repeats;
 use crate::review::{self, Review};
+use crate::rules::Rule;
 use crate::schema::RecordKind;
 use crate::view::{Record, Revision};
 
@@ -82,15 +83,16 @@ impl ReviewState {
 impl<'e> Case<'e> {
     /// Returns what the application and the mandates require, once for each use and kind.
     pub fn requirements(&self, approvals: &Approvals) -> Vec<Requirement<'e>> {
-        let mut records: Vec<_> = self.records().collect();
-        let trials = approvals.without_effect(&records);
-        records.retain(|record| !trials.contains(&record.entry.seq));
+        let records = approvals.judged(&self.records().collect::<Vec<_>>());
         let evidence = Evidence::new(&records, approvals);
 
         // Stating an earlier time does not escape the mandate that was in force at the recording.
         // But that mandate asks nothing of an imported history.
-        let stated = uses(&records, approvals, Reading::Stated);
+        let mut stated = uses(&records, approvals, Reading::Stated);
         let mut recorded = uses(&records, approvals, Reading::Recorded);
+        let refiled = repeats::refiled(approvals.revision(), records.iter().copied());
+        join_repeats(&mut stated, &refiled);
+        join_repeats(&mut recorded, &refiled);
         recorded.retain(|model_use| !model_use.record.is_late());
 
         let mut requirements = Vec::new();
@@ -101,7 +103,7 @@ impl<'e> Case<'e> {
         {
             // The use borrows from the approvals, which the result must not.
             let position =
-                records.partition_point(|record| record.entry.seq < model_use.record.entry.seq);
+                records.partition_point(|record| record.entry.seq < model_use.first.entry.seq);
             let Some(record) = records.get(position) else {
                 continue;
             };
@@ -171,7 +173,7 @@ fn closes(record: Record<'_>, model_use: &ModelUse<'_>, approvals: &Approvals) -
             return false;
         }
     }
-    is_in_order(record, model_use.record, Reading::Stated)
+    is_in_order(record, model_use.first, Reading::Stated)
 }
 
 /// Returns the requirements of one use, as they are before any other record is considered.
@@ -186,10 +188,10 @@ fn required_for<'e>(record: Record<'e>, model_use: &ModelUse<'_>) -> Vec<Require
     };
 
     let mut requirements = Vec::new();
-    if review::is_requested(record) {
+    if review::is_requested(model_use.record) {
         // An application can answer its own request, but not a mandate's.
         requirements.push(Requirement {
-            is_open: Review::stated_in(record).is_none(),
+            is_open: !model_use.states_review,
             ..requirement(review, None, None)
         });
     }

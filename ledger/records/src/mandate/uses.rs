@@ -1,7 +1,7 @@
 //! Finds the uses of models in a case, and the calls that belong to each decision.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::ids::Seq;
 
@@ -10,12 +10,19 @@ use super::approvals::{Approvals, Event};
 use super::reading::Reading;
 use super::windows::{Window, Windows};
 use super::{Bound, Mandate};
+use crate::repeats;
+use crate::review::Review;
 use crate::schema::{RecordKind, field};
 use crate::view::{Record, Revision, value_text};
 
 /// A decision or a model call.
 pub(super) struct ModelUse<'a> {
     pub(super) record: Record<'a>,
+    /// The record from which reviews and outcomes are due: the use itself, or the decision that it
+    /// repeats under the same approval.
+    pub(super) first: Record<'a>,
+    /// Whether it, or a filing of the same decision, states a review.
+    pub(super) states_review: bool,
     /// For a decision, the case's calls to its model. They supply the values that it lacks. Of
     /// those that [supply](Self::supplies) the same, only the first and the last are listed.
     pub(super) calls: Vec<Record<'a>>,
@@ -45,6 +52,8 @@ pub(super) fn uses<'a>(
     };
     let to_use = |window: Window<'a>, category: Option<&'a str>| ModelUse {
         record: window.record,
+        first: window.record,
+        states_review: Review::stated_in(window.record).is_some(),
         calls: Vec::new(),
         is_step: false,
         is_answered: revision < Revision::V4 || !window.record.is_unanswered(),
@@ -97,6 +106,31 @@ pub(super) fn uses<'a>(
 
     all.extend(calls);
     all
+}
+
+/// Lets the filings of one decision share their reviews. `uses` are as [`uses`] returns them.
+pub(super) fn join_repeats(uses: &mut [ModelUse<'_>], refiled: &BTreeMap<Seq, Seq>) {
+    if refiled.is_empty() {
+        return;
+    }
+
+    let approval = |decision: &ModelUse<'_>| decision.approval.map(|approval| approval.seq);
+    let mut reviewed = BTreeSet::new();
+    let mut firsts = BTreeMap::new();
+    for decision in uses.iter_mut().take(repeats::RECORDS_MAX) {
+        let seq = decision.record.entry.seq;
+        let key = (
+            refiled.get(&seq).copied().unwrap_or(seq),
+            approval(decision),
+        );
+        decision.first = *firsts.entry(key).or_insert(decision.record);
+        if decision.states_review {
+            reviewed.insert(decision.first.entry.seq);
+        }
+    }
+    for decision in uses {
+        decision.states_review |= reviewed.contains(&decision.first.entry.seq);
+    }
 }
 
 /// Returns the mandates of a case, each with the first entry for which it can allow a guardrail's
@@ -215,20 +249,6 @@ pub(super) fn guardrails(record: Record<'_>) -> impl Iterator<Item = (&str, Cow<
             value_text(check.get("verdict")?),
         ))
     })
-}
-
-/// Returns the mandate of each decision, or of each answered call if the case has no decision.
-pub(super) fn mandates_by_entry<'a>(uses: &[ModelUse<'a>]) -> BTreeMap<Seq, Option<&'a Mandate>> {
-    let is_decision = |model_use: &ModelUse<'_>| model_use.record.is_a(RecordKind::Decision);
-    let has_decision = uses.iter().any(is_decision);
-    let mut mandates = BTreeMap::new();
-    for model_use in uses {
-        if model_use.is_answered && is_decision(model_use) == has_decision {
-            let terms = model_use.terms().map(|(_, terms)| terms);
-            mandates.insert(model_use.record.entry.seq, terms);
-        }
-    }
-    mandates
 }
 
 /// Returns the actors behind all uses of a case.

@@ -1,5 +1,7 @@
 //! A mandate in words. Reports show them, so a change after a release needs a new revision.
 
+use std::collections::BTreeSet;
+
 use super::documents::document_title;
 use super::phrases::{join_list, plain, range};
 use super::{Authority, Bound, Mandate, RequiredRecord, json_text, seconds};
@@ -91,7 +93,7 @@ impl Mandate {
     }
 
     /// Names what the bounds are about, such as "prediction and confidence".
-    pub(super) fn bounded_in_words(&self) -> String {
+    pub(super) fn bounded_in_words(&self, revision: Revision) -> String {
         let name = |bound: &Bound| match &bound.guardrail {
             Some(name) => format!("the guardrail `{name}`"),
             None => plain(bound.field.as_deref().unwrap_or_default()),
@@ -100,7 +102,12 @@ impl Mandate {
             .tools
             .iter()
             .map(|_| "the tool calls that were observed".to_owned());
-        join_list(self.bounds.iter().map(name).chain(tools), "and")
+        let mut names: Vec<_> = self.bounds.iter().map(name).chain(tools).collect();
+        if revision >= Revision::V6 {
+            let mut seen = BTreeSet::new();
+            names.retain(|name| seen.insert(name.clone()));
+        }
+        join_list(names.into_iter(), "and")
     }
 
     fn requirements_in_words(&self) -> Vec<String> {

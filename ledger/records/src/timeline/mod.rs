@@ -13,7 +13,7 @@ use candor_ledger::time::Micros;
 
 use crate::case::Case;
 use crate::json;
-use crate::mandate::{Approvals, Mandate, Term};
+use crate::mandate::{Approvals, Mandate, Term, Vocabulary};
 use crate::packing::{Dependencies, KEY_ROLE};
 use crate::privacy::ERASABLE_FIELDS_ROLE;
 use crate::review::Review;
@@ -317,7 +317,14 @@ impl Timeline<'_> {
     fn step(&self, item: &RecordEntry<'_>, depth: usize, erasures: &Erasures<'_>) -> Step {
         let RecordEntry { entry, record, .. } = item;
         let mut fields = item.displayed_fields();
-        let headline = item.headline(&mut fields);
+        let mut headline = item.headline(&mut fields);
+        let mut vocabulary = None;
+        if self.revision >= Revision::V6 && Record::of(entry).is_some_and(Vocabulary::is_statement)
+        {
+            "stated what the model's outcomes mean".clone_into(&mut headline);
+            fields.remove(field::DOCUMENT_KIND.name());
+            vocabulary = Vocabulary::of(entry);
+        }
         let members = fields.iter().filter(|(name, _)| item.shows(name));
 
         let labelled = |(name, value): (&str, &Value)| {
@@ -339,6 +346,10 @@ impl Timeline<'_> {
             if name == field::PERSON.name() && !is_v1 {
                 // They are listed together, at the place of the first.
                 details.append(&mut persons);
+            } else if name == field::MANDATE.name()
+                && let Some(vocabulary) = &vocabulary
+            {
+                details.push(("outcomes".to_owned(), vocabulary.in_words().join("\n")));
             } else if name == field::MANDATE.name()
                 && !is_v1
                 && let Some(terms) = describe_mandate(value, self.revision)
@@ -479,7 +490,6 @@ fn mark_copies(copies: &BTreeMap<Seq, Option<Seq>>, chapters: &mut [Chapter]) {
     }
 }
 
-/// States only the label. Whether a trial took effect depends on mandates, which a file may lack.
 fn mark_trials(case: &Case<'_>, chapters: &mut [Chapter]) {
     let trials = case.records().filter(|record| record.is_trial());
     let trials: BTreeSet<_> = trials.map(|record| record.entry.seq).collect();

@@ -18,6 +18,9 @@ use crate::cases::{Case, ModelName, Selection};
 use crate::figures::{Decisions, Figures, QuestionFigures, Retractions, Violations};
 use crate::strays::Count;
 
+/// A score can have as many results as there are cases.
+const CHARTED_MAX: usize = 20;
+
 impl Figures {
     pub(crate) fn add(&mut self, selection: &Selection<'_>) {
         for case in &selection.cases {
@@ -97,7 +100,7 @@ impl Figures {
         };
 
         let mut counts: BTreeMap<_, _> = self.cases_by_model.drain(..).collect();
-        for case in selection.unretracted_cases() {
+        for case in selection.real_cases() {
             let models: BTreeSet<_> = case
                 .effective_records()
                 .filter(|record| case.revision < Revision::V4 || !record.is_unanswered())
@@ -203,22 +206,30 @@ impl Decisions {
         self.results
             .extend(cases().filter_map(|case| case.folded.result()).map(keyed));
 
+        if selection.bundle.revision() >= Revision::V6 {
+            self.charted_results = self.results.most_frequent(CHARTED_MAX);
+        }
+
         for case in cases() {
             self.add_ending(case);
         }
     }
 
     fn add_ending(&mut self, case: &Case<'_>) {
+        let folded = &case.folded;
+        let is_changed = folded.result() != folded.prediction();
         let reviews = case.shown_reviews();
         if !reviews.is_empty() {
             self.reviewed += 1;
-            self.overridden += usize::from(reviews.iter().any(Review::is_override));
+            // A reviewer can also "confirm" with another result.
+            let is_overridden = reviews.iter().any(Review::is_override)
+                || (is_changed && case.revision >= Revision::V6);
+            self.overridden += usize::from(is_overridden);
             self.reviewed_as_stated += usize::from(reviews.iter().all(Review::is_stated));
         }
         self.awaiting_review += usize::from(case.review_state == Some(ReviewState::Awaiting));
 
-        let folded = &case.folded;
-        self.changed += usize::from(folded.result() != folded.prediction());
+        self.changed += usize::from(is_changed);
         self.set_aside += usize::from(folded.prediction().is_some() && folded.result().is_none());
 
         if let Some((prediction, truth)) = case.prediction().zip(folded.truth()) {

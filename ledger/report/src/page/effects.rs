@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use candor_records::label::Label;
-use candor_records::mandate::Approvals;
+use candor_records::mandate::{Approvals, Finding, Rating};
 use candor_records::schema::{RecordKind, field};
-use candor_records::view::Record;
+use candor_records::view::{Record, Revision};
 
+use super::case_names::{self, case_name};
 use super::decisions::most_frequent;
 use super::words::{NAME_CHARS_MAX, counted, truncate};
-use crate::cases::Selection;
+use crate::cases::{Selection, approver_list};
 use crate::figures::{Outcomes, Trials};
 
 /// The results whose outcomes are listed apart. A score can have as many as there are cases.
@@ -23,7 +24,8 @@ impl Trials {
                 .unretracted_records()
                 .filter(|record| record.is_model_use());
             for record in uses.filter(|record| record.is_trial()) {
-                if !case.folded.without_effect().contains(&record.entry.seq) {
+                let is_without_effect = case.folded.without_effect().contains(&record.entry.seq);
+                if !is_without_effect && case.revision < Revision::V6 {
                     self.carried_out += usize::from(record.is_a(RecordKind::Decision));
                     continue;
                 }
@@ -32,6 +34,17 @@ impl Trials {
                 if !case.has_withheld_approval && !approvals.has_approval_for(record) {
                     unapproved.push(describe_model(selection, record));
                 }
+            }
+
+            let own = case.trial_judgement.as_ref();
+            if own.is_some_and(|judgement| judgement.rating() == Rating::No) {
+                self.violations.add(case_name(case));
+            }
+            let judgement = own.or(case.judgement.as_ref());
+            if judgement
+                .is_some_and(|judgement| judgement.findings.iter().any(Finding::is_about_trial))
+            {
+                self.matched.add(case_name(case));
             }
         }
         self.unapproved.extend_texts(unapproved.into_iter());
@@ -51,11 +64,26 @@ impl Trials {
             let versions = most_frequent(&self.unapproved);
             sentences.push(format!("Not approved: {versions}."));
         }
-        sentences.extend(self.describe_carried_out());
+        if !self.violations.is_empty() {
+            let cases = case_names::list(&self.violations);
+            sentences.push(format!("Trials that broke their terms: {cases}."));
+        }
+        if self.matched.is_empty() {
+            sentences.extend(self.describe_carried_out());
+        } else {
+            let cases = case_names::list(&self.matched);
+            sentences.push(format!(
+                "Cases whose outcome agrees only with a trial, which may have been used: {cases}."
+            ));
+        }
         sentences.join(" ")
     }
 
     pub(super) fn describe_carried_out(&self) -> Option<String> {
+        if !self.matched.is_empty() {
+            let cases = counted(self.matched.total, "case");
+            return Some(format!("In {cases}, the outcome agrees only with a trial."));
+        }
         (self.carried_out > 0).then(|| {
             format!(
                 "Outcomes carried out {} labelled as shadow or staging, counted here as real.",
@@ -79,6 +107,7 @@ fn describe_model(selection: &Selection<'_>, record: Record<'_>) -> String {
 impl Outcomes {
     pub(super) fn add(&mut self, selection: &Selection<'_>, approvals: &Approvals) {
         let short = |label: &Label<'_>| truncate(label.as_str(), NAME_CHARS_MAX);
+        let approvers = approver_list(selection.bundle.approvers.as_ref());
         let mut actions = BTreeMap::<String, Vec<String>>::new();
         let mut after_stops = Vec::new();
         let mut harms = Vec::new();
@@ -92,7 +121,11 @@ impl Outcomes {
                 .rfind(|harm| *harm != Label::new("false"));
             if let Some(harm) = harm {
                 harms.push(short(&harm));
-                harmed_cases.push(truncate(case.id, NAME_CHARS_MAX));
+                harmed_cases.push(case_name(case));
+            }
+            // The label of a trial hides no harm, but its outcomes are no real use.
+            if case.revision >= Revision::V6 && folded.is_trial() {
+                continue;
             }
 
             if folded.result().is_none() && folded.prediction().is_some() {
@@ -102,11 +135,17 @@ impl Outcomes {
                 after_stops.extend(action.map(|action| truncate(action, NAME_CHARS_MAX)));
             }
 
-            let Some((result, execution)) = folded.result().zip(folded.execution(approvals)) else {
+            let execution = folded.execution_for(approvals, &approvers);
+            let Some((result, execution)) = folded.result().zip(execution) else {
                 continue;
             };
             let is_replaced = folded.prediction().as_ref() != Some(&result);
-            self.unconfirmed_overrides += usize::from(is_replaced && !execution.is_carried_out);
+            if is_replaced && !execution.is_carried_out {
+                self.unconfirmed_overrides += 1;
+                if case.revision >= Revision::V6 {
+                    self.unconfirmed_cases.add(case_name(case));
+                }
+            }
             if let Some(action) = &execution.action {
                 actions
                     .entry(short(&result))

@@ -10,6 +10,7 @@ use candor_records::mandate::{Document, Mandate, Question, document_title};
 use candor_records::schema::{ModelEvent, RecordKind, field};
 use candor_records::view::{Record, Revision};
 
+use super::case_names::case_name;
 use super::decisions;
 use super::exceptions::{Response, Violation, describe_findings, is_failed_test};
 use super::gaps::{self, REASON_CHARS_MAX};
@@ -301,7 +302,7 @@ pub(super) fn write_violations(
             .case
             .main_record()
             .map(|record| day(selection.local(record.occurred())));
-        let id = truncate(violation.case.id, NAME_CHARS_MAX);
+        let id = case_name(violation.case);
         vec![
             format!("{}<br>{}", Text(&id), when.unwrap_or_default()),
             cell(&description),
@@ -352,7 +353,7 @@ fn examples_of(violations: &[Violation<'_>], question: Question) -> Vec<String> 
 
         let kind = finding.reason.replace(char::is_numeric, "");
         if examples.len() < ITEMS_MAX && kinds.insert(kind) {
-            let id = truncate(violation.case.id, NAME_CHARS_MAX);
+            let id = case_name(violation.case);
             let reason = truncate(&readable(&finding.reason), REASON_CHARS_MAX);
             examples.push(format!("case {id}: {reason}"));
         }

@@ -107,6 +107,8 @@ fn describe_cases(selection: &Selection<'_>) -> String {
             number(violations.all),
             number(violations.open)
         )
+    } else if selection.bundle.revision() >= Revision::V6 && total == 0 {
+        "No case of real use is recorded.".to_owned()
     } else if selection.bundle.revision() < Revision::V4 || kept == 0 {
         format!("No violation is recorded in {cases}.")
     } else if kept < total {

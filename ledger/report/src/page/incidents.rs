@@ -1,14 +1,15 @@
-//! What the first page of layout 5 tells beside the violations. Closing a finding never removes it.
+//! What the first page tells from layout 5 on, beside the violations. Closing a finding never removes it.
 
 use candor_ledger::rules::HoldAction;
 use candor_records::schema::field;
 use candor_records::view::Record;
 
+use super::case_names::{self, case_name};
 use super::decisions::most_frequent;
 use super::exceptions::{Response, is_failed_test};
 use super::gaps::{REASON_CHARS_MAX, as_stated};
 use super::measures;
-use super::words::{NAME_CHARS_MAX, counted, number, readable, truncate};
+use super::words::{counted, number, readable, truncate};
 use crate::bundle::Topic;
 use crate::cases::Selection;
 use crate::figures::{Figures, Ranking};
@@ -24,7 +25,7 @@ impl Figures {
         for case in &selection.cases {
             for lift in case.records().filter(is_lift) {
                 actors.push(lift.entry.actor.clone());
-                cases.push(truncate(case.id, NAME_CHARS_MAX));
+                cases.push(case_name(case));
             }
         }
         self.lifted_holds.extend_texts(actors.into_iter());
@@ -82,7 +83,14 @@ pub(super) fn failures(selection: &Selection<'_>) -> Vec<String> {
 pub(super) fn notes(selection: &Selection<'_>) -> Vec<String> {
     let figures = &selection.figures;
     let mut items = Vec::new();
-    if let unconfirmed @ 1.. = figures.outcomes.unconfirmed_overrides {
+    let unconfirmed_cases = &figures.outcomes.unconfirmed_cases;
+    if !unconfirmed_cases.is_empty() {
+        items.push(format!(
+            "In {}, a reviewer changed the result, and no outcome shows that this was carried out: {}.",
+            counted(unconfirmed_cases.total, "case"),
+            case_names::list(unconfirmed_cases)
+        ));
+    } else if let unconfirmed @ 1.. = figures.outcomes.unconfirmed_overrides {
         items.push(format!(
             "Changes by a reviewer that no outcome shows to be carried out: {}.",
             number(unconfirmed)

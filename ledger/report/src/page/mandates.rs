@@ -19,7 +19,7 @@ const NO_APPROVAL: u64 = 0;
 impl Figures {
     /// A case counts once for each approval that one of its decisions or calls fell under.
     pub(super) fn add_mandates(&mut self, selection: &Selection<'_>, approvals: &Approvals) {
-        for case in selection.unretracted_cases() {
+        for case in selection.real_cases() {
             let used: BTreeMap<_, _> = case
                 .effective_records()
                 .filter(|record| record.is_model_use() && !record.is_unanswered())

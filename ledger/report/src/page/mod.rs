@@ -13,6 +13,7 @@ use crate::cases::Selection;
 use crate::entries::Entries;
 
 mod accuracy;
+mod case_names;
 mod counting;
 mod decisions;
 mod effects;

@@ -4,12 +4,14 @@
 //! No mandate or failure is left out to save room, so a troubled period can take a second sheet.
 
 use candor_records::mandate::Rating;
+use candor_records::view::Revision;
 
+use super::case_names::{is_hexadecimal, without_ids};
 use super::exceptions::Violation;
 use super::front::{self, section};
 use super::html::{Html, Text};
 use super::words::{NAME_CHARS_MAX, day, number, truncate};
-use super::{decisions, gaps, headline, incidents, mandates, totals};
+use super::{decisions, gaps, headline, incidents, mandates, timelines, totals};
 use crate::cases::Selection;
 
 /// The most bars of a chart of models.
@@ -31,14 +33,28 @@ fn write_first_page(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
         day(selection.local(selection.as_of))
     );
     page.text("p class=\"quiet\"", &introduction);
-    headline::write(page, selection, !gaps.is_empty());
-    if selection.figures.cases > 1 {
-        write_figures(page, selection);
+    let is_on_one_case = selection.leads_with_its_case();
+    if is_on_one_case {
+        for ending in selection
+            .cases
+            .iter()
+            .filter_map(|case| case.folded.ending())
+        {
+            page.text("p class=\"answer\"", &format!("Result: {ending}."));
+        }
     }
+    headline::write(page, selection, !gaps.is_empty());
 
-    section(page, "What was decided", |page| {
-        write_results(page, selection);
-    });
+    if is_on_one_case {
+        write_own_case(page, selection);
+    } else {
+        if selection.figures.cases > 1 {
+            write_figures(page, selection);
+        }
+        section(page, "What was decided", |page| {
+            write_results(page, selection);
+        });
+    }
     if !selection.figures.mandates.is_empty() {
         section(page, "The terms that applied", |page| {
             mandates::write(page, selection);
@@ -50,7 +66,7 @@ fn write_first_page(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
         |page| {
             let failures = incidents::failures(selection);
             if !failures.is_empty() {
-                page.list(&failures);
+                write_items(page, &failures);
             }
             front::write_violations(page, selection, violations);
         },
@@ -60,13 +76,37 @@ fn write_first_page(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
         ("Also worth knowing", incidents::notes(selection)),
     ] {
         if !items.is_empty() {
-            section(page, title, |page| page.list(&items));
+            section(page, title, |page| write_items(page, &items));
         }
     }
 
     page.line("<div class=\"signature\">");
     write_origin(page, selection);
     page.line("<p class=\"lines\"><span>Name and position</span> <span>Date</span> <span>Signature</span></p>\n</div>");
+}
+
+fn write_items(page: &mut Html, items: &[String]) {
+    if page.revision < Revision::V6 {
+        return page.list(items);
+    }
+    let items: Vec<_> = items.iter().map(|item| without_ids(item)).collect();
+    page.list(&items);
+}
+
+/// Writes what was said in the case of a report on one, and what followed.
+fn write_own_case(page: &mut Html, selection: &Selection<'_>) {
+    for case in &selection.cases {
+        if case.contents.transcript.is_some() {
+            section(page, "What was said", |page| {
+                timelines::write_conversation(page, &case.contents, &case.entries, case.revision);
+            });
+        }
+    }
+
+    let outcomes = selection.figures.outcomes.describe();
+    if !outcomes.is_empty() {
+        section(page, "What followed", |page| page.text("p", &outcomes));
+    }
 }
 
 /// Says who the report is from, and under whose name the ledger has recorded it.
@@ -86,12 +126,18 @@ fn write_figures(page: &mut Html, selection: &Selection<'_>) {
     let figures = &selection.figures;
     let kept = selection.count(Rating::Yes);
     let broke = figures.violations.all;
+    let mut cases = figures.cases;
+    if page.revision >= Revision::V6 {
+        // As in the headline, which names those apart.
+        cases = cases.saturating_sub(figures.trials.cases.saturating_add(figures.unanswered));
+    }
+
     let mut tiles = vec![
-        (figures.cases, "cases"),
+        (cases, "cases"),
         (kept, "kept to the terms"),
         (broke, "broke the terms"),
     ];
-    if let others @ 1.. = figures.cases.saturating_sub(kept.saturating_add(broke)) {
+    if let others @ 1.. = cases.saturating_sub(kept.saturating_add(broke)) {
         tiles.push((others, "unsettled or not judged"));
     }
     tiles.push((figures.decisions.reviewed, "reviewed by a person"));
@@ -120,6 +166,11 @@ fn write_results(page: &mut Html, selection: &Selection<'_>) {
         );
     } else {
         let mut bars = results.top.clone();
+        let mut cases = figures.decisions.cases;
+        if page.revision >= Revision::V6 {
+            bars.clone_from(&figures.decisions.charted_results);
+            cases = cases.saturating_sub(figures.unanswered);
+        }
         let listed = bars
             .iter()
             .map(|(_, count)| *count)
@@ -130,10 +181,7 @@ fn write_results(page: &mut Html, selection: &Selection<'_>) {
         ));
         bars.push((
             "no result, as in a conversation".to_owned(),
-            figures
-                .decisions
-                .cases
-                .saturating_sub(results.total.saturating_add(figures.decisions.set_aside)),
+            cases.saturating_sub(results.total.saturating_add(figures.decisions.set_aside)),
         ));
         bars.push((
             "set aside by a reviewer".to_owned(),
@@ -193,6 +241,14 @@ fn write_details(page: &mut Html, selection: &Selection<'_>) {
     section(page, "Is anything left out?", |page| {
         if let Some(events) = &selection.totals {
             totals::write(page, selection, events);
+        }
+        if page.revision >= Revision::V6 {
+            let mut with_ids =
+                [gaps::in_report(selection), incidents::failures(selection)].concat();
+            with_ids.retain(|item| is_hexadecimal(item));
+            if !with_ids.is_empty() {
+                page.list(&with_ids);
+            }
         }
         let always = "The log cannot show a decision that was never recorded, or that what a record \
              says is true.";

@@ -310,6 +310,9 @@ fn describe_verdict(case: &Case<'_>) -> String {
         _ if case.is_retracted => "The operator retracted it as wrongly imported.".to_owned(),
         Some(Rating::Yes) => format!("It kept to {terms}."),
         Some(Rating::AsStated) => format!("It kept to {terms}, but only as stated afterwards."),
+        _ if case.folded.is_trial() && case.revision >= Revision::V6 => {
+            "It is labelled as a trial, which is counted apart from real use.".to_owned()
+        }
         _ if case.folded.is_trial() => {
             "It is labelled as a trial that took no effect, and so is not checked.".to_owned()
         }

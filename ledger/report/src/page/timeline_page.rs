@@ -132,7 +132,8 @@ impl TimelinePage {
         let mut timeline = Timeline::default();
         timeline.revision = match self.layout {
             FIRST_LAYOUT => Revision::V4,
-            _ => Revision::V5,
+            5 => Revision::V5,
+            _ => Revision::V6,
         };
         timeline.entries = entries.iter().collect();
         let contents = CaseContents::new(&timeline.entries, &proved, self.texts.clone());

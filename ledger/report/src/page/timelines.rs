@@ -6,7 +6,7 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::{Role, RoleEntry, Roles};
 use candor_ledger::text::base64;
-use candor_records::mandate::{Judgement, Question};
+use candor_records::mandate::{Judgement, Question, Vocabulary};
 use candor_records::timeline::{Step, Timeline, describe_content_under, missing_chapters, seconds};
 use candor_records::transcript::{Captions, Transcript};
 use candor_records::view::Revision;
@@ -104,8 +104,8 @@ fn write_case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
         );
     }
 
-    // A report on a person has it on its first pages.
-    if !page.is_plain {
+    // A report on a person or on one case has it on its first pages.
+    if !page.is_plain && !selection.leads_with_its_case() {
         write_conversation(page, &case.contents, &case.entries, case.revision);
     }
 
@@ -124,6 +124,9 @@ fn write_case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
         page.text("h3", "Was it within what was approved?");
     }
     if let Some(judgement) = &case.judgement {
+        write_judgement(page, judgement);
+    } else if let Some(judgement) = &case.trial_judgement {
+        page.text("h3", "Was this trial within what was approved?");
         write_judgement(page, judgement);
     } else if case.has_withheld_approval && case.revision >= Revision::V5 {
         page.line(
@@ -404,6 +407,10 @@ pub(super) fn write_approvals(page: &mut Html, selection: &Selection<'_>) {
     let mut timeline = Timeline::default();
     timeline.revision = selection.bundle.revision();
     timeline.models = selection.lifecycles.values().flatten().copied().collect();
+    let others = selection.other_versions.values().flatten().copied();
+    timeline
+        .models
+        .extend(others.filter(|entry| Vocabulary::of(entry).is_some()));
     let chapters = timeline.chapters_with_provenance();
     if chapters.is_empty() {
         return;

@@ -266,7 +266,14 @@ fn model_names(entry: &Entry) -> Option<Vec<Name>> {
     let record = candor_records::view::Record::of(entry)?;
     let spellings = record.model_spellings(candor_records::view::Revision::V3);
     let name = |(name, version)| Name::lifecycle(name, version);
-    Some(spellings.into_iter().map(name).collect())
+    let all_versions = record.model().map(|model| (model.name, None));
+    Some(
+        spellings
+            .into_iter()
+            .chain(all_versions)
+            .map(name)
+            .collect(),
+    )
 }
 
 pub(super) fn loans() -> Scope {

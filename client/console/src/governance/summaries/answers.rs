@@ -24,6 +24,9 @@ pub(super) struct CaseAnswers {
     /// By model and version, the second of the latest use.
     uses: BTreeMap<(String, Option<String>), u64>,
     has_retractions: bool,
+    is_trial: bool,
+    /// Whether an outcome agrees only with a trial.
+    is_matched: bool,
 }
 
 struct DueFindings {
@@ -97,6 +100,8 @@ impl CaseAnswers {
             }
         }
 
+        self.is_trial = judgement.is_trial();
+        self.is_matched = judgement.findings.iter().any(Finding::is_about_trial);
         self.deadlines.clear();
         for finding in &judgement.findings {
             let answer = self.findings.entry((finding.question, finding.rating()));
@@ -140,7 +145,7 @@ impl CaseAnswers {
                 is_retracted: false,
                 last_entry: self.last_entry,
                 record: summary.record.0,
-                answers: summary.answers,
+                answers: summary.answers.with_marks(self.is_trial, self.is_matched),
                 since,
                 deadline,
                 occurred: self.occurred,

@@ -9,11 +9,11 @@ use std::ops::Range;
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
 use candor_records::case::Case;
-use candor_records::mandate::{Judgement, Rating};
+use candor_records::mandate::Judgement;
 use serde::{Deserialize, Serialize};
 
 use super::{SegmentHeader, VerdictRow, Verdicts};
-use crate::governance::{GOVERNED, Judge};
+use crate::governance::Judge;
 use crate::replica::Snapshot;
 use crate::replica::segment::Segment;
 use crate::replica::snapshot::parse_entries;
@@ -131,7 +131,7 @@ impl Verdicts<'_> {
             && !header
                 .changes
                 .keys()
-                .any(|answers| answers.has(GOVERNED, Rating::No))
+                .any(|answers| answers.raises_finding())
         {
             return Ok(Vec::new());
         }
@@ -152,7 +152,7 @@ impl Verdicts<'_> {
 
 /// Returns when a row's violation begins, and when its deadline comes near.
 fn times_of_interest(row: VerdictRow, notice: u64) -> impl Iterator<Item = u64> {
-    let violation = row.answers.has(GOVERNED, Rating::No).then_some(row.since);
+    let violation = row.answers.raises_finding().then_some(row.since);
     let near = row
         .deadline
         .map(|time| time.saturating_sub(notice).max(row.since));

@@ -27,7 +27,6 @@ fn apply(results: &mut Results, change: &ResultChange) {
         ResultChange::Required(seq, _) => ResultChange::Required(*seq, None),
         ResultChange::Truth(id, _) => ResultChange::Truth(id.clone(), None),
         ResultChange::Unapproved(seq, _) => ResultChange::Unapproved(*seq, None),
-        ResultChange::RealTrial(seq, _) => ResultChange::RealTrial(*seq, false),
     };
     let encode = |change| postcard::to_extend(change, Vec::new()).unwrap();
     let key = encode(&removal);

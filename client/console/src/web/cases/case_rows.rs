@@ -11,6 +11,7 @@ use candor_records::case::Case;
 use candor_records::mandate::{Approvals, Judgement, Rating, ReviewState};
 use candor_records::review::ReviewAction;
 use candor_records::schema::RecordKind;
+use candor_records::view::is_trial_environment;
 use tokio::task::{block_in_place, consume_budget};
 use tokio::time::timeout;
 
@@ -48,6 +49,7 @@ struct StoredCase {
     last_record: u64,
     /// The latest decision that is not retracted.
     decision: Option<u64>,
+    has_live_decision: bool,
     rating: Option<Rating>,
     reviews: BTreeMap<u64, StoredReview>,
     /// The records that wait for a review.
@@ -178,13 +180,18 @@ impl StoredCases {
             return Ok(false);
         }
 
-        let rows = part.read(&["kind"])?;
+        let rows = part.read(&["environment", "kind"])?;
+        let environments = rows.texts("environment");
         let kinds = rows.texts("kind");
         for (row, seq) in rows.seqs().iter().enumerate() {
             if kinds.get(row) == Some(RecordKind::Decision.name())
                 && let Some(case) = self.case_of(*seq)
             {
-                case.decision = Some(*seq);
+                let is_live = !environments.get(row).is_some_and(is_trial_environment);
+                if is_live || !case.has_live_decision {
+                    case.decision = Some(*seq);
+                }
+                case.has_live_decision |= is_live;
             }
         }
         Ok(true)
@@ -229,9 +236,7 @@ impl StoredCase {
             ResultChange::Required(seq, _) => {
                 self.waiting.remove(&seq);
             }
-            ResultChange::Truth(..)
-            | ResultChange::Unapproved(..)
-            | ResultChange::RealTrial(..) => {}
+            ResultChange::Truth(..) | ResultChange::Unapproved(..) => {}
         }
     }
 

@@ -85,7 +85,7 @@ pub(in crate::web) fn escape_text(text: &str) -> String {
 /// Returns the class of the badge of an open finding.
 pub(in crate::web) fn badge_class(kind: Kind) -> &'static str {
     match kind {
-        Kind::ReviewDue | Kind::Drift => "warn",
+        Kind::ReviewDue | Kind::Drift | Kind::TrialUsed => "warn",
         _ => "bad",
     }
 }
@@ -182,7 +182,7 @@ impl Console {
     pub(in crate::web) async fn case_findings(&self, user: &User, case: &str) -> CaseFindings {
         self.update_findings_briefly().await;
         let store = self.monitor.store();
-        let findings = [Kind::Violation, Kind::Gap, Kind::ReviewDue]
+        let findings = [Kind::Violation, Kind::Gap, Kind::TrialUsed, Kind::ReviewDue]
             .map(|kind| store.find_by_case(kind, case));
         CaseFindings {
             guard: HiddenFields::new(user).to_string(),

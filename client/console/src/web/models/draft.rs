@@ -12,7 +12,7 @@ use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::{NOW, Role};
-use candor_records::mandate::Mandate;
+use candor_records::mandate::{Mandate, Vocabulary};
 use candor_records::schema::{ModelEvent, RecordFields, RecordKind, field};
 use candor_records::view::Record;
 use candor_runtime::now;
@@ -194,6 +194,7 @@ pub(super) async fn countersign(
         let proposal = first
             .and_then(|seq| Record::of(&judge.models.event(seq)?.entry))
             .filter(|record| record.entry.subject == subject && record.has(field::MANDATE))
+            .filter(|record| !Vocabulary::is_statement(*record))
             .map(|record| Approval::from_event(record).proposal)
             .context("This version has no such approval.")?;
 

@@ -16,6 +16,7 @@ use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray, UInt64Array};
 mod approvals;
 mod documents;
 mod draft;
+mod outcomes;
 mod recent;
 mod terms;
 #[cfg(test)]
@@ -61,6 +62,7 @@ pub(super) fn routes() -> Router<Arc<Console>> {
         .route("/model", get(version::page))
         .route("/model/draft", post(draft::save))
         .route("/model/approve", post(draft::approve))
+        .route("/model/outcomes", post(outcomes::record))
         .route("/model/withdraw", post(withdrawal::record))
         .route("/model/countersign", post(draft::countersign))
         .route("/model/discard", post(draft::discard))

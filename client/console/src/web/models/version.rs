@@ -14,6 +14,7 @@ use candor_runtime::now;
 use super::approvals::{self, Approval};
 use super::documents::{DocumentGroup, document_groups};
 use super::draft::{self, MandateDraft};
+use super::outcomes::{self, OutcomeRow};
 use super::recent::{self, KnownValues};
 use super::terms::{MAPPED_OUTCOME, Proposal, result_input, split_list};
 use super::{escape_text, lifecycles, model_subject, version_url};
@@ -46,7 +47,7 @@ const HISTORY_SQL: &str =
 const RESULTS_SQL: &str = "
     SELECT category, MIN(prediction) AS result, COUNT(*) AS decisions,
       COUNT(*) * 1.0 / SUM(COUNT(*)) OVER (PARTITION BY category) AS share
-    FROM decisions WHERE WITHIN AND model IN ($name, as_stored($name)) AND COALESCE(model_version, '') IN ($version, as_stored($version))
+    FROM decisions WHERE WITHIN AND NOT is_trial(environment) AND model IN ($name, as_stored($name)) AND COALESCE(model_version, '') IN ($version, as_stored($version))
     GROUP BY category, label(prediction) ORDER BY category, decisions DESC, result";
 
 #[derive(Template)]
@@ -63,6 +64,7 @@ struct VersionPage {
     /// How the draft would have judged recent cases.
     preview: Option<Preview>,
     known: KnownValues,
+    outcomes: Vec<OutcomeRow>,
     /// The actors who have a token or a role. It is empty if the nodes do not list them.
     members: Vec<Member>,
     is_administrator: bool,
@@ -125,6 +127,9 @@ pub(super) async fn page(
     let cases = recent::cases(&view.tables, &model).await?;
     let members = members(&console, &user.client).await.unwrap_or_default();
 
+    let known = known_values(&cases, &members);
+    let outcomes = outcomes::rows(&judge, &model.name, &known);
+
     let expired = ExpiredCases::of(&view.snapshot).with_model(&name);
     let latest = approvals.first().map(|approval| &approval.proposal);
     let initial = draft.as_ref().map(|draft| &draft.proposal).or(latest);
@@ -139,7 +144,8 @@ pub(super) async fn page(
         preview: draft
             .as_ref()
             .and_then(|draft| preview(&draft.proposal, model, &cases)),
-        known: known_values(&cases, &members),
+        known,
+        outcomes,
         members,
         is_administrator: console.may_administer().await?,
         approvals,
@@ -300,6 +306,12 @@ impl VersionPage {
         };
 
         let mut warnings = Vec::new();
+        for warning in mandate.warnings() {
+            warnings.push(format!(
+                "No case can meet a term: {}.",
+                warning.replace('`', "\"")
+            ));
+        }
         if mandate.deciders().any(|decider| decider == actor) {
             let text = "These terms let you decide. If you approve them, each of your own decisions is a violation.";
             warnings.push(text.to_owned());
@@ -364,6 +376,13 @@ impl VersionPage {
                 .filter(|result| !result.is_empty())
                 .map(str::to_owned),
         );
+        results
+    }
+
+    /// Like [`Self::result_choices`], with those that the model's vocabulary names.
+    fn meaning_choices(&self) -> BTreeSet<String> {
+        let mut results = self.result_choices();
+        results.extend(self.outcomes.iter().flat_map(|row| row.results.clone()));
         results
     }
 

@@ -114,7 +114,7 @@ impl Figures {
     fn add_stored(&mut self, part: &Segment) -> anyhow::Result<()> {
         for total in totals::within(part, self.span, |time| self.buckets.position(time))? {
             let model = total.stored_model.as_deref();
-            if self.filter.matches(model, total.environment.as_deref()) {
+            if self.filter.counts(model, total.environment.as_deref()) {
                 self.add_total(&total);
             }
         }

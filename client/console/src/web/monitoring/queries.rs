@@ -27,11 +27,13 @@ use crate::web::page::view::View;
 const RESULT: &str = "rows";
 
 /// The saved queries that read no reviews, and nothing outside their time range.
-const WITHIN_RANGE: [&str; 11] = [
+const WITHIN_RANGE: [&str; 13] = [
     "anomalies",
     "approval-rates",
     "cache",
     "calls-by-hour",
+    "calls-without-policy",
+    "decision-latency",
     "latency",
     "model-decisions",
     "model-uses",

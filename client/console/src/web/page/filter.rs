@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use askama::Template;
 use candor_ledger::escape::escaped;
 use candor_records::names;
+use candor_records::view::is_trial_environment;
 use tokio::task::{block_in_place, consume_budget};
 
 use super::frame::Frame;
@@ -46,6 +47,13 @@ impl PageFilter {
 
     pub(in crate::web) fn is_empty(&self) -> bool {
         self.model.is_empty() && self.environment.is_empty()
+    }
+
+    /// Like [`Self::matches`], for a figure. A trial counts only if its environment is chosen.
+    pub(in crate::web) fn counts(&self, model: Option<&str>, environment: Option<&str>) -> bool {
+        let is_left_out =
+            self.environment.is_empty() && environment.is_some_and(is_trial_environment);
+        !is_left_out && self.matches(model, environment)
     }
 
     /// Returns whether a record with these stored names meets [`CONDITION`].

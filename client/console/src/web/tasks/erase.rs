@@ -1,6 +1,7 @@
 //! Erases a person, as `candor erase --person` does, after a preview.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -16,6 +17,7 @@ use candor_ledger::entry::Subject;
 
 use super::access::PersonForm;
 use super::candidates::{self, CandidateRow};
+use super::early_erasure;
 use crate::retention::Rules;
 use crate::web::Shared;
 use crate::web::access::session::User;
@@ -118,13 +120,21 @@ pub(super) async fn confirm(
     let reason = form.word_without("reason", &person)?;
     let approver = submission.user.actor.clone();
     let review = read_review(form)?;
+    let was_warned = form.has("minimums");
 
+    let shared = Arc::clone(&console);
     let change = async move {
         require_erase_right(&client).await?;
+        let mut rules = Vec::new();
+        if was_warned {
+            rules = Box::pin(early_erasure::rules_broken_by(&shared, &client, &person)).await?;
+        }
+
         let target = ErasureTarget::Person(&person);
         let erasure = client
             .run_reviewed_erasure(target, &review, &reason, &approver)
             .await?;
+        Box::pin(early_erasure::resolve(&client, &rules, &reason)).await;
         Ok(describe_erasure(&erasure, &client))
     };
     submission.once(&console, "/erase", change).await

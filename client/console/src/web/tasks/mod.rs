@@ -18,6 +18,7 @@ mod cache;
 mod cached;
 mod candidates;
 pub(super) mod drill;
+mod early_erasure;
 mod erase;
 mod expiry;
 mod integrity;

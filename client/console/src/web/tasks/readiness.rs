@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use askama::Template;
 use axum::extract::State;
-use candor_ledger::entry::Subject;
-use candor_ledger::ids::Seq;
+use candor_ledger::entry::{Model, Subject};
 use candor_ledger::time::Micros;
-use candor_records::mandate::{Mandate, Question, Rating};
+use candor_records::mandate::{Question, Rating};
+use candor_records::names;
 use candor_records::schema::RecordKind;
 use candor_runtime::now;
 use tokio::task::block_in_place;
@@ -44,13 +44,7 @@ const NAMED_MAX: usize = 10;
 
 /// Selects the model versions that made decisions, each with its latest approval.
 const MANDATES_SQL: &str = "
-    SELECT as_typed(u.model), as_typed(u.model_version), a.actor, a.seq, a.mandate
-    FROM (SELECT DISTINCT model, model_version FROM decisions WHERE WITHIN) AS u
-    LEFT JOIN (
-      SELECT model, model_version, actor, seq, field(line, 'mandate') AS mandate,
-        ROW_NUMBER() OVER (PARTITION BY model, model_version ORDER BY seq DESC) AS place
-      FROM lifecycle WHERE event = 'deployment_approved'
-    ) AS a ON a.model = u.model AND a.model_version = u.model_version AND a.place = 1
+    SELECT DISTINCT model, model_version FROM decisions WHERE WITHIN AND NOT is_trial(environment)
     ORDER BY 1, 2";
 
 /// Counts the required reviews. One without a deadline is overdue if it has waited since `$limit`.
@@ -430,16 +424,21 @@ fn check_approvers(judge: &Judge) -> Check {
 async fn check_mandates(tables: &Tables, judge: &Judge) -> anyhow::Result<Check> {
     let mut versions = 0_usize;
     let mut without_mandate = Vec::new();
-    let add = |[model, version, actor, seq, mandate]: [Option<&str>; 5]| {
+    let add = |[model, version]: [Option<&str>; 2]| {
         versions += 1;
-        let is_accepted = match actor.zip(seq) {
-            Some((actor, seq)) => judge.accepts(actor, Seq(seq.parse()?)),
-            None => false,
-        };
-        let mandate = mandate.and_then(|text| serde_json::from_str(text).ok());
-        if !is_accepted || mandate.is_none_or(|json| Mandate::parse(&json).is_err()) {
+        let has_mandate = model.zip(version).is_some_and(|(name, version)| {
+            let model = Model {
+                name: name.to_owned(),
+                version: version.to_owned(),
+            };
+            judge
+                .models
+                .approvals
+                .has_mandate_for(&model, &judge.approvers)
+        });
+        if !has_mandate {
             let name = [model.or(Some("(no model named)")), version]
-                .map(escape_text)
+                .map(|name| escape_text(name.map(names::display).as_deref()))
                 .join(" ");
             without_mandate.push(name.trim_end().to_owned());
         }

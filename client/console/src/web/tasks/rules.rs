@@ -374,7 +374,7 @@ impl RuleInput {
                 self.condition.is_empty(),
                 "select the cases either by kind, model and category, or with SQL"
             );
-            rule.kind = optional(&self.kind);
+            rule.kind = optional(&self.kind).or(rule.kind);
             rule.model = optional(&self.model);
             rule.category = optional(&self.category);
         }

@@ -4,8 +4,8 @@ use super::Judge;
 use crate::mandate::approvals::{Approvals, describe_model};
 use crate::mandate::judgement::Answer::{No, NotEvidenced};
 use crate::mandate::judgement::Question::Approved;
-use crate::mandate::rules::Rule;
 use crate::mandate::uses::ModelUse;
+use crate::rules::Rule;
 use crate::schema::field;
 use crate::view::Record;
 

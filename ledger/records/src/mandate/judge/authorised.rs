@@ -8,8 +8,8 @@ use crate::mandate::Mandate;
 use crate::mandate::approvals::duties::deciders;
 use crate::mandate::judgement::Answer::{No, NotEvidenced};
 use crate::mandate::judgement::Question::Authorised;
-use crate::mandate::rules::Rule;
 use crate::mandate::uses::ModelUse;
+use crate::rules::Rule;
 use crate::schema::field;
 use crate::view::Record;
 

@@ -6,9 +6,9 @@ use super::{Judge, describe_check, describe_result};
 use crate::mandate::due::DueRecord;
 use crate::mandate::judgement::Answer::{No, NotEvidenced};
 use crate::mandate::judgement::Question::WithinBounds;
-use crate::mandate::rules::Rule;
 use crate::mandate::uses::{ModelUse, guardrails};
 use crate::mandate::{Bound, Mandate};
+use crate::rules::Rule;
 use crate::schema::field;
 use crate::view::{Record, value_text};
 
@@ -106,9 +106,9 @@ impl<'a> Judge<'a> {
             let result = describe_result(&name, &value);
             if bound.review_within_hours.is_some() {
                 let due = DueRecord {
-                    model_use: record,
+                    model_use: model_use.first,
                     hours: bound.review_within_hours,
-                    found: self.reviews_after(record, bound.review_within_hours),
+                    found: self.reviews_after(model_use.first, bound.review_within_hours),
                 };
                 let what = format!("{result}, so a review");
                 self.check_due(WithinBounds, &what, &due, approval);
@@ -120,7 +120,7 @@ impl<'a> Judge<'a> {
 
         let mut reason = "all bounds are met".to_owned();
         if self.revision.has(Rule::BoundsAreNamed) {
-            reason = format!("{reason}: {}", mandate.bounded_in_words());
+            reason = format!("{reason}: {}", mandate.bounded_in_words(self.revision));
         }
         self.answer_yes_by_default(WithinBounds, model_use, cites, &reason);
     }

@@ -10,9 +10,9 @@ use crate::mandate::due::DueRecord;
 use crate::mandate::judgement::Answer::{No, NotEvidenced};
 use crate::mandate::judgement::Question::Reconstructable;
 use crate::mandate::reading::Reading;
-use crate::mandate::rules::Rule;
 use crate::mandate::uses::ModelUse;
 use crate::privacy::ERASABLE_FIELDS_ROLE;
+use crate::rules::Rule;
 use crate::schema::RecordKind;
 use crate::view::Record;
 
@@ -88,15 +88,15 @@ impl<'a> Judge<'a> {
             let evidence = &self.index.evidence;
             if self.revision.has(Rule::OutcomesOfTheDay)
                 && required.kind == RecordKind::Outcome
-                && evidence.has_outcome_of_day(record, hours)
+                && evidence.has_outcome_of_day(model_use.first, hours)
             {
                 continue;
             }
 
             let due = DueRecord {
-                model_use: record,
+                model_use: model_use.first,
                 hours,
-                found: evidence.for_use(&required.kind, record, hours, self.reading),
+                found: evidence.for_use(&required.kind, model_use.first, hours, self.reading),
             };
             self.check_due(Reconstructable, &what, &due, approval);
         }

@@ -12,8 +12,8 @@ use crate::mandate::approvals::Approvals;
 use crate::mandate::approvals::duties::{Author, Standing};
 use crate::mandate::judgement::Answer::Yes;
 use crate::mandate::judgement::Finding;
-use crate::mandate::rules::Rule;
 use crate::retraction::{self, Retraction};
+use crate::rules::Rule;
 use crate::view::{Record, Revision};
 
 /// Returns whether a retraction has removed a violation, or one by the decider has removed any answer

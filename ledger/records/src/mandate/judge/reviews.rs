@@ -14,9 +14,9 @@ use crate::mandate::judgement::Answer::{No, NotEvidenced, Yes};
 use crate::mandate::judgement::Question::{Authorised, WithinBounds};
 use crate::mandate::judgement::{Finding, Question};
 use crate::mandate::reading::Reading;
-use crate::mandate::rules::Rule;
 use crate::mandate::uses::ModelUse;
-use crate::review::{self, Review};
+use crate::review;
+use crate::rules::Rule;
 use crate::schema::{RecordKind, field};
 use crate::view::Record;
 
@@ -151,7 +151,7 @@ impl<'a> Judge<'a> {
     pub(super) fn check_own_review(&mut self, model_use: &ModelUse<'a>) {
         let record = model_use.record;
         let mut is_requested = review::is_requested(record);
-        let mut is_stated = Review::stated_in(record).is_some();
+        let mut is_stated = model_use.states_review;
         if !self.revision.has(Rule::ReviewsAreRead) {
             is_requested = record.get(field::REVIEW_REQUIRED) == Some(true);
             is_stated = record.get(field::REVIEWED) == Some(true);
@@ -160,6 +160,7 @@ impl<'a> Judge<'a> {
             return;
         }
 
+        let record = model_use.first;
         let reading = self.reading;
         let is_valid = |review: Record<'a>| is_in_order(review, record, reading);
         if self.reviews_after(record, None).into_iter().any(is_valid) {

@@ -2,18 +2,22 @@
 //!
 //! Only that outcome is compared. If a reviewer overrides `reject` to `shortlist`, and the outcome
 //! `shortlist` follows, then a `reject` after the interview is no longer about this decision.
+//! Only a mandate's own map can say so: without one, that `reject` needs a further review.
 
-use super::{against_review, agrees, contradiction, standing_result};
+use std::collections::BTreeSet;
+
+use candor_ledger::ids::Seq;
+
+use super::{against_review, agrees, contradiction, describe, is_halted, standing_result};
 use crate::label::Label;
-use crate::mandate::Mandate;
+use crate::mandate::interpretation::Interpretation;
 use crate::mandate::judgement::Answer::{No, NotEvidenced};
 use crate::mandate::judgement::Finding;
 use crate::mandate::judgement::Question::WithinBounds;
-use crate::mandate::outcome_map::{carries_out, has_map};
 use crate::review::{Review, ReviewAction};
 use crate::schema::field;
-use crate::trials::outcome_action;
-use crate::view::Record;
+use crate::trials::{has_erasable_action, is_observation, outcome_action};
+use crate::view::{Record, is_not_after};
 
 #[derive(Default)]
 pub(super) struct Progress<'e> {
@@ -27,6 +31,20 @@ pub(super) struct Progress<'e> {
     mismatch: Option<Finding>,
     /// The objections that rest on English words. An independent review ends them.
     doubts: Vec<Finding>,
+    /// Whether the revision has the rule `OutcomesNeedMeaning`.
+    needs_meaning: bool,
+    /// The results that have stood so far.
+    results: BTreeSet<Label<'e>>,
+    unexplained: Vec<Unexplained<'e>>,
+}
+
+/// An outcome of unknown meaning after a reviewer's change. It may have carried out what was set
+/// aside, so it keeps the case from a "yes" until another one carries out the reviewer's result.
+struct Unexplained<'e> {
+    action: Option<Label<'e>>,
+    /// The result that stood at the time.
+    standing: Option<Label<'e>>,
+    finding: Finding,
 }
 
 struct Done<'e> {
@@ -38,11 +56,18 @@ struct Done<'e> {
 }
 
 impl<'e> Progress<'e> {
-    pub(super) fn of(decision: Record<'e>) -> Self {
+    pub(super) fn new(decision: Option<Record<'e>>, needs_meaning: bool) -> Self {
         Self {
-            decision: Some(decision),
+            decision,
+            needs_meaning,
             ..Self::default()
         }
+    }
+
+    /// Returns whether it follows the decision in this entry.
+    pub(super) fn is_about(&self, seq: Option<&Seq>) -> bool {
+        self.decision
+            .is_some_and(|decision| Some(&decision.entry.seq) == seq)
     }
 
     /// Takes in an outcome. `ruling` is the review that says which result stands, if one does.
@@ -50,11 +75,8 @@ impl<'e> Progress<'e> {
         &mut self,
         outcome: Record<'e>,
         ruling: Option<&Review<'e>>,
-        mandate: Option<&Mandate>,
+        interpretation: Interpretation<'_>,
     ) {
-        let Some(action) = outcome_action(outcome) else {
-            return;
-        };
         // What follows a stop has rules of its own.
         if ruling.is_some_and(|review| review.action == Some(ReviewAction::Stop)) {
             return;
@@ -62,32 +84,116 @@ impl<'e> Progress<'e> {
 
         let standing = self.standing(ruling);
         let set_aside = ruling.and_then(|review| review.before.clone());
-        let other = other_result(&action, set_aside.as_ref(), standing.as_ref(), mandate);
-        let agreed = standing.clone().filter(|result| {
-            carries_out(mandate, &action, result)
-                || (other.is_none() && agrees(mandate, &action, result))
-        });
+        self.results.extend(set_aside.clone());
+        let change = ruling.filter(|review| self.needs_meaning && self.is_changed_by(review));
         let is_settled = self
             .done
             .as_ref()
             .is_some_and(|done| done.standing == standing);
 
+        let Some(action) = outcome_action(outcome) else {
+            if let Some(review) = change
+                && has_erasable_action(outcome)
+                && !is_settled
+            {
+                self.add_unexplained(outcome, review);
+            }
+            return;
+        };
+
+        let other = other_result(
+            &action,
+            set_aside.as_ref(),
+            standing.as_ref(),
+            interpretation,
+        );
+        let agreed = standing.clone().filter(|result| {
+            interpretation.carries_out(&action, result)
+                || (other.is_none() && agrees(interpretation, &action, result))
+        });
+
         if let Some(result) = agreed {
             self.mismatch = None;
+            self.unexplained
+                .retain(|earlier| earlier.standing.is_some() && earlier.standing != standing);
             self.set_done(outcome, result.to_string(), standing);
         } else if is_settled {
-            // It follows the one that carried the decision out.
+            if let Some(review) = change {
+                self.add_later_outcome(outcome, &action, review, interpretation);
+            }
         } else if let Some(result) = other {
-            if self.object(outcome, &action, &result, ruling, mandate) {
+            if self.object(outcome, &action, &result, ruling, interpretation) {
                 self.set_done(outcome, result, standing);
             }
         } else if let Some(review) = ruling
-            && !has_map(mandate)
-            && contradiction(action.as_str(), review).is_some()
+            && !interpretation.is_known()
         {
-            let doubt = against_review(outcome, action.as_str(), review, NotEvidenced);
-            self.doubts.push(doubt);
+            // A reviewer who named no result wanted nothing to be carried out.
+            let is_respected = standing.is_none() && is_halted(&action);
+            if change.is_some() && !is_respected && !is_observation(outcome) {
+                self.add_unexplained(outcome, review);
+            } else if contradiction(action.as_str(), review).is_some() {
+                let doubt = against_review(outcome, action.as_str(), review, NotEvidenced);
+                self.doubts.push(doubt);
+            }
         }
+    }
+
+    /// Returns whether any result has been set aside for the one that this review leaves standing.
+    fn is_changed_by(&self, review: &Review<'e>) -> bool {
+        let standing = standing_result(review);
+        let is_other = |result| Some(result) != standing.as_ref();
+        self.results.iter().any(is_other) || (review.is_override() && review.before.is_none())
+    }
+
+    /// Takes in an outcome that follows the one which carried out the reviewer's result.
+    fn add_later_outcome(
+        &mut self,
+        outcome: Record<'e>,
+        action: &Label<'_>,
+        review: &Review<'e>,
+        interpretation: Interpretation<'_>,
+    ) {
+        let is_carried_out = |result| agrees(interpretation, action, result);
+        if interpretation.has_map() || !self.results.iter().any(is_carried_out) {
+            return;
+        }
+
+        let reason = format!(
+            "{}, but the later outcome `{action}` carries out what was set aside, which needs a \
+             further review",
+            describe(review)
+        );
+        let cites = &[review.record.entry.seq];
+        self.doubts.push(Finding::new(
+            WithinBounds,
+            NotEvidenced,
+            outcome,
+            cites,
+            reason,
+        ));
+    }
+
+    fn add_unexplained(&mut self, outcome: Record<'e>, review: &Review<'e>) {
+        let action = outcome_action(outcome);
+        let problem = match &action {
+            Some(action) => format!("no approver has said what the outcome `{action}` means"),
+            None => "the outcome's `action` is erasable, so it cannot be read".to_owned(),
+        };
+        let reason = format!("{}, and {problem}", describe(review));
+        let cites = &[review.record.entry.seq];
+        let mut finding = Finding::new(WithinBounds, NotEvidenced, outcome, cites, reason);
+        if !is_not_after(review.record.occurred(), outcome.occurred()) {
+            "the outcome is dated before the review, but was recorded later"
+                .clone_into(&mut finding.reason);
+            finding.set_as_stated();
+        }
+
+        self.unexplained.push(Unexplained {
+            action,
+            standing: standing_result(review),
+            finding,
+        });
     }
 
     /// Objects to an outcome that carries out another result. Returns false if that only rests on
@@ -98,7 +204,7 @@ impl<'e> Progress<'e> {
         action: &Label<'_>,
         result: &str,
         ruling: Option<&Review<'e>>,
-        mandate: Option<&Mandate>,
+        interpretation: Interpretation<'_>,
     ) -> bool {
         let Some(review) = ruling else {
             let Some((decision, standing)) = self.decision.zip(self.standing(None)) else {
@@ -117,7 +223,7 @@ impl<'e> Progress<'e> {
         // A person who does without the model can arrive at any result.
         let is_open = review.action == Some(ReviewAction::NotUse) && review.result().is_none();
         let was_set_aside = review.before == Some(Label::new(result));
-        let is_violation = !is_open && (was_set_aside || has_map(mandate));
+        let is_violation = !is_open && (was_set_aside || interpretation.is_known());
         let answer = if is_violation { No } else { NotEvidenced };
 
         let finding = against_review(outcome, action.as_str(), review, answer);
@@ -138,6 +244,14 @@ impl<'e> Progress<'e> {
         let (Some(review), Some(standing)) = (ruling, self.standing(ruling)) else {
             return;
         };
+        self.results.insert(standing.clone());
+        // A person who did without the model can name their result after it was carried out.
+        self.unexplained.retain(|earlier| {
+            !is_independent
+                || earlier.standing.is_some()
+                || earlier.action.as_ref() != Some(&standing)
+        });
+
         let Some(done) = &mut self.done else {
             return;
         };
@@ -164,7 +278,8 @@ impl<'e> Progress<'e> {
     /// Returns the objections that remain.
     pub(super) fn finish(self) -> impl Iterator<Item = Finding> {
         let open = self.mismatch.into_iter().chain(self.doubts);
-        self.violations.into_iter().chain(open)
+        let unexplained = self.unexplained.into_iter().map(|outcome| outcome.finding);
+        self.violations.into_iter().chain(open).chain(unexplained)
     }
 
     fn standing(&self, ruling: Option<&Review<'e>>) -> Option<Label<'e>> {
@@ -188,12 +303,12 @@ fn other_result(
     action: &Label<'_>,
     set_aside: Option<&Label<'_>>,
     standing: Option<&Label<'_>>,
-    mandate: Option<&Mandate>,
+    interpretation: Interpretation<'_>,
 ) -> Option<String> {
-    let named = mandate.into_iter().flat_map(Mandate::named_results);
+    let named = interpretation.named_results();
     let mut results = set_aside.map(Label::to_string).into_iter().chain(named);
     results.find(|result| {
         let result = Label::new(result);
-        standing != Some(&result) && carries_out(mandate, action, &result)
+        standing != Some(&result) && interpretation.carries_out(action, &result)
     })
 }

@@ -1,9 +1,10 @@
 //! Neither a false alarm nor a false "yes", under an approval with few terms or none.
 
 use super::*;
+use crate::case::Case;
 
 /// Returns the entries of an approval and of a case, one a minute.
-fn under(mandate: &Value, records: &[&Value]) -> Vec<Entry> {
+pub(super) fn under(mandate: &Value, records: &[&Value]) -> Vec<Entry> {
     let approval =
         json!({"kind": "model", "by": "risk", "event": "deployment_approved", "mandate": mandate});
     let all = [&approval].into_iter().chain(records.iter().copied());
@@ -13,7 +14,7 @@ fn under(mandate: &Value, records: &[&Value]) -> Vec<Entry> {
     entries(&dated.collect())
 }
 
-fn verdict(mandate: &Value, records: &[&Value]) -> Judgement {
+pub(super) fn verdict(mandate: &Value, records: &[&Value]) -> Judgement {
     judged_under(
         Revision::default(),
         &under(mandate, records),
@@ -21,11 +22,11 @@ fn verdict(mandate: &Value, records: &[&Value]) -> Judgement {
     )
 }
 
-fn decision(prediction: &str) -> Value {
+pub(super) fn decision(prediction: &str) -> Value {
     json!({"kind": "decision", "by": "service", "model": "m", "model_version": "1", "prediction": prediction})
 }
 
-fn review(by: &str, action: &str, prediction: Option<&str>) -> Value {
+pub(super) fn review(by: &str, action: &str, prediction: Option<&str>) -> Value {
     json!({"kind": "review", "by": by, "action": action, "prediction": prediction})
 }
 
@@ -98,8 +99,10 @@ fn an_outcome_must_agree_with_the_result_that_stands_after_review() {
 
     for (steps, action, expected) in [
         (vec![overridden], "declined", Yes),
-        (vec![overridden], "letter_sent", Yes),
-        (vec![overridden], "not_approved", Yes),
+        (vec![overridden], "letter_sent", NotEvidenced),
+        (vec![overridden], "not_approved", NotEvidenced),
+        (vec![reversed], "cancelled", Yes),
+        (vec![reversed], "letter_sent", NotEvidenced),
         (vec![overridden], "Approved", No),
         (vec![overridden], "paid_out", NotEvidenced),
         (vec![overridden, confirmed], "approved", No),
@@ -120,7 +123,7 @@ fn an_outcome_must_agree_with_the_result_that_stands_after_review() {
     }
 }
 
-fn outcome(action: &str) -> Value {
+pub(super) fn outcome(action: &str) -> Value {
     json!({"kind": "outcome", "by": "service", "action": action})
 }
 
@@ -153,7 +156,7 @@ fn only_the_mapped_outcome_that_carries_a_decision_out_is_compared() {
 }
 
 #[test]
-fn a_trial_is_judged_only_if_an_outcome_carries_it_out() {
+fn a_trial_never_takes_over_a_case_and_is_judged_apart_if_it_stands_alone() {
     let mandate = json!({"outcomes": {"shortlist": ["invited"]}});
     let live = &decision("reject");
     let labels = json!({"model_version": "2", "environment": "shadow"});
@@ -166,12 +169,30 @@ fn a_trial_is_judged_only_if_an_outcome_carries_it_out() {
         (vec![live, shadow], Yes),
         (vec![live, shadow, rejected, invited], Yes),
         (vec![live, shadow, overridden, invited], Yes),
-        (vec![live, shadow, invited], No),
-        (vec![shadow, &outcome("shortlist")], No),
+        (vec![live, shadow, invited], NotEvidenced),
+        (vec![shadow, &outcome("shortlist")], NotEvidenced),
     ] {
         assert_eq!(verdict(&mandate, &case).governed(), expected, "{case:?}");
     }
     assert_eq!(verdict(&mandate, &[shadow]).findings, []);
+
+    let entries = under(&mandate, &[live, shadow, invited]);
+    assert_eq!(Case::new(&entries[1..]).ending().unwrap(), "reject");
+    let judgement = verdict(&mandate, &[live, shadow, invited]);
+    assert!(judgement.findings.iter().any(Finding::is_about_trial) && !judgement.is_trial());
+
+    let bounded = json!({"bounds": [{"field": "prediction", "one_of": ["shortlist"]}]});
+    let staged = &with(live, json!({"environment": "staging"}));
+    let judgement = verdict(&bounded, &[staged]);
+    assert!(
+        judgement.governed() == No && judgement.is_trial(),
+        "{judgement}"
+    );
+    let entries = under(&bounded, &[staged]);
+    assert_eq!(
+        Case::new(&entries[1..]).ending().unwrap(),
+        "reject (a trial in staging)"
+    );
 }
 
 #[test]

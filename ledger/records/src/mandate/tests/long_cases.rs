@@ -50,6 +50,10 @@ fn approved(records: Vec<Value>) -> (Approvals, Vec<Entry>) {
     let mut case = entries(&Value::Array(all));
     let mut approvals = Approvals::default();
     approvals.add(&case.remove(0));
+    // Only the first records can be repeats, so most of a case lies beyond them.
+    for (entry, position) in case.iter_mut().zip(50..) {
+        entry.n = position;
+    }
     (approvals, case)
 }
 

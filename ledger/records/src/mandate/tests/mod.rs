@@ -22,6 +22,7 @@ mod documents;
 mod duties;
 mod expiry;
 mod long_cases;
+mod oversight;
 mod released;
 mod retractions;
 mod tools;
@@ -65,6 +66,8 @@ fn entries(records: &Value) -> Vec<Entry> {
         } else {
             "decision:d"
         };
+        let mut fields = record.as_object().unwrap().clone();
+        fields.remove("at");
         let at = record["at"].as_str().or(record["occurred"].as_str());
         Entry {
             seq: Seq(seq),
@@ -80,7 +83,7 @@ fn entries(records: &Value) -> Vec<Entry> {
             body: Body::RecordAdd(Box::new(RecordAdd {
                 kind: kind.to_owned(),
                 schema: String::new(),
-                record: crate::json::to_canonical(record.as_object().unwrap()),
+                record: crate::json::to_canonical(&fields),
                 content: BTreeMap::new(),
                 request: [0; 32],
             })),

@@ -89,7 +89,6 @@ fn headline(case: &Case<'_>, calls: usize) -> String {
             format!("Decided: “{}”", escaped(&ending))
         }
         (Some(ending), _) if case.decision().is_some() => format!("Decided: {}", escaped(&ending)),
-        (Some(ending), _) if case.is_trial() => format!("A trial: {}", escaped(&ending)),
         (Some(ending), _) => format!("No decision stands: {}", escaped(&ending)),
         (None, 0) => "No decision is recorded".to_owned(),
         (None, calls) => pluralize(calls, "model call"),

@@ -44,6 +44,17 @@ pub(crate) enum Rule {
     FurtherModels,
     /// The caller for whom the gateway vouches is the decider.
     CallerDecides,
+
+    /// After an override or a stop, an outcome whose meaning is unknown gives no "yes".
+    OutcomesNeedMeaning,
+    /// What an approver says that outcomes mean holds for all versions of the model.
+    Vocabulary,
+    /// A decision that is filed again adds its review, and cancels none.
+    RepeatsKeepReviews,
+    /// No outcome makes a trial real, and a trial that stands alone is judged apart.
+    TrialsStayTrials,
+    /// A mandate may name a field by an alias, as a record may.
+    FieldAliases,
 }
 
 impl Rule {
@@ -66,6 +77,11 @@ impl Rule {
             | Self::ErasableIsPresent
             | Self::FurtherModels
             | Self::CallerDecides => Revision::V5,
+            Self::OutcomesNeedMeaning
+            | Self::Vocabulary
+            | Self::RepeatsKeepReviews
+            | Self::TrialsStayTrials
+            | Self::FieldAliases => Revision::V6,
         }
     }
 }

@@ -1,0 +1,101 @@
+//! Lets an approver say what a model's outcomes mean.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anyhow::ensure;
+use axum::extract::State;
+use axum::response::Redirect;
+use candor_client::{ChangeOptions, NewRecord};
+use candor_records::mandate::Vocabulary;
+use candor_records::schema::field;
+
+use super::draft::require_approver;
+use super::recent::KnownValues;
+use super::version_in_form;
+use crate::governance::Judge;
+use crate::web::Shared;
+use crate::web::access::submission::{Outcome, Submission};
+use crate::web::page::error::PageError;
+use crate::web::page::form::invalid;
+use crate::web::page::status::Status;
+use crate::web::page::unit::format_time;
+
+/// The choice of a result is the result after this, so that none can pass for [`NO_RESULT`].
+pub(super) const RESULT_PREFIX: &str = "result:";
+pub(super) const NO_RESULT: &str = "none";
+
+/// An outcome that is recorded, or has a meaning.
+#[derive(Default)]
+pub(super) struct OutcomeRow {
+    pub(super) action: String,
+    /// The results that it carries out.
+    pub(super) results: Vec<String>,
+    /// Who said so, and when.
+    pub(super) stated: Option<(String, String)>,
+}
+
+/// Returns the name of the input for the meaning of the outcome at this position.
+pub(super) fn meaning_input(position: usize) -> String {
+    format!("meaning-{position}")
+}
+
+pub(super) fn rows(judge: &Judge, model: &str, known: &KnownValues) -> Vec<OutcomeRow> {
+    let mut rows = BTreeMap::new();
+    for action in known.get("outcomes") {
+        let row = OutcomeRow {
+            action: action.to_owned(),
+            ..OutcomeRow::default()
+        };
+        rows.insert(action, row);
+    }
+    for meaning in judge.models.approvals.vocabulary(model, &judge.approvers) {
+        let row = OutcomeRow {
+            action: meaning.action.clone(),
+            results: meaning.results.clone(),
+            stated: Some((meaning.actor.clone(), format_time(meaning.recorded))),
+        };
+        rows.insert(&meaning.action, row);
+    }
+    rows.into_values().collect()
+}
+
+pub(super) async fn record(
+    State(console): Shared,
+    submission: Submission,
+) -> Result<Redirect, PageError> {
+    let form = &submission.fields;
+    let client = submission.user.client.clone();
+    let (subject, page) = version_in_form(form)?;
+    if form.get("confirmed") != "yes" {
+        return Err(invalid("confirmed", "Confirm that the outcomes mean this.").into());
+    }
+
+    let mut vocabulary = Vocabulary::default();
+    for (position, action) in form.all("action").iter().enumerate() {
+        let choice = form.get(&meaning_input(position));
+        let result = choice.strip_prefix(RESULT_PREFIX);
+        if result.is_some() || choice == NO_RESULT {
+            vocabulary.add(action, result);
+        }
+    }
+    if vocabulary.is_empty() {
+        return Err(invalid("confirmed", "Choose the meaning of at least one outcome.").into());
+    }
+    let record = NewRecord::typed(subject, vocabulary.to_fields())?;
+
+    let shared = Arc::clone(&console);
+    let change = async move {
+        ensure!(
+            field::MANDATE
+                .read(&client.ledger_fields(&record))
+                .is_some(),
+            "Prose or personal data cannot be permanent, so nothing was recorded."
+        );
+        require_approver(&shared, &client).await?;
+        client.add_record(record, ChangeOptions::default()).await?;
+        let text = "The meanings are recorded. They hold for every version of this model.";
+        Ok(Outcome::new(Status::Ok, text.to_owned()))
+    };
+    submission.once(&console, &page, change).await
+}
