@@ -13,7 +13,7 @@ use candor_ledger::ids::Seq;
 
 use crate::label::Label;
 use crate::retraction::Retraction;
-use crate::review::{self, Review};
+use crate::review::{self, Review, ReviewAction};
 use crate::rules::Rule;
 use crate::schema::{RecordKind, field};
 use crate::view::{Record, Revision};
@@ -271,8 +271,14 @@ impl<'e> Case<'e> {
 
         // Neither deciding again nor retracting a review may hide that a person objected.
         let is_earlier = |review: &Review<'_>| review.is_override() && !review.is_about(decision);
-        if self.reviews().iter().any(is_earlier) {
-            ending.push_str(", after an earlier override");
+        if let Some(earlier) = self.reviews().into_iter().rfind(is_earlier) {
+            let is_stop =
+                earlier.action == Some(ReviewAction::Stop) && self.revision >= Revision::V6;
+            ending.push_str(if is_stop {
+                ", after an earlier stop"
+            } else {
+                ", after an earlier override"
+            });
         }
         Some(match self.retracted.len() {
             0 => ending,

@@ -201,8 +201,8 @@ fn trial_facts(case: &Case<'_>, judgement: &Judgement) -> Option<Facts> {
         .findings
         .iter()
         .find(|finding| finding.is_about_trial())?;
-    let summary = "An outcome agrees only with a decision from shadow or staging. Check whether that \
-        trial was really used.";
+    let summary = "An outcome agrees only with a trial in shadow or staging. Check whether the trial \
+        was really used. If the outcome is part of it, record such outcomes with the same environment.";
     case_facts(
         Kind::TrialUsed,
         case,

@@ -149,7 +149,7 @@ pub(crate) fn early_erasures(rule: &str, erasures: &EarlyErasures) -> Facts {
     Facts {
         details: vec![
             format!("{}, from entry {first} to entry {newest}", pluralize(count, "erasure")),
-            "each entry has its author and reason. If a law required them, close this finding with a note".to_owned(),
+            "Each entry has its author and reason. If a law required them, close this finding with a note".to_owned(),
         ],
         ..early_erasure_facts(rule, Seq(newest))
     }

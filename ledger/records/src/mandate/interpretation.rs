@@ -9,13 +9,15 @@ use super::approvals::Approvals;
 use super::uses::ModelUse;
 use super::vocabulary::Meaning;
 use crate::label::Label;
-use crate::schema::RecordKind;
+use crate::schema::{RecordKind, field};
 use crate::trials::outcome_action;
 use crate::view::Record;
 
 /// All that says what one outcome means.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Interpretation<'a> {
+    /// The decision or call that the outcome follows.
+    model_use: Option<Record<'a>>,
     mandate: Option<&'a Mandate>,
     /// Only under a mandate without a map.
     pub(super) meaning: Option<&'a Meaning>,
@@ -66,6 +68,7 @@ impl<'a> Interpreter<'a> {
                 Interpretation::new(outcome, (model_use, mandate), self.approvals, approvers)
             }
             None => Interpretation {
+                model_use: Some(model_use),
                 mandate,
                 meaning: None,
             },
@@ -76,11 +79,12 @@ impl<'a> Interpreter<'a> {
 impl<'a> Interpretation<'a> {
     pub(super) fn new(
         outcome: Record<'_>,
-        (model_use, mandate): (Record<'_>, Option<&'a Mandate>),
+        (model_use, mandate): (Record<'a>, Option<&'a Mandate>),
         approvals: &'a Approvals,
         approvers: &[String],
     ) -> Self {
         let mut interpretation = Self {
+            model_use: Some(model_use),
             mandate,
             meaning: None,
         };
@@ -91,6 +95,14 @@ impl<'a> Interpretation<'a> {
             interpretation.meaning = approvals.meaning(model_use, &action, at, approvers);
         }
         interpretation
+    }
+
+    /// Returns the result of the decision that the outcome follows, if that came after a record.
+    pub(super) fn decided_after(self, record: Record<'_>) -> Option<Label<'a>> {
+        let decision = self
+            .model_use
+            .filter(|decision| decision.entry.seq > record.entry.seq)?;
+        decision.get(field::PREDICTION)
     }
 
     /// Returns whether the mandate says itself what outcomes mean.

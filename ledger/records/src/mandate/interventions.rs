@@ -193,13 +193,28 @@ fn judge_after_stop(
     let (answer, what) = match record.kind()? {
         RecordKind::Outcome if interpretation.is_known() && is_comparable && !is_unreadable => {
             let action = outcome_action(record)?;
-            if !interpretation.carries_out(&action, stop.before.as_ref()?) {
+            let carries_out = |result: &Label<'_>| interpretation.carries_out(&action, result);
+            if stop.before.as_ref().is_some_and(carries_out) {
+                (
+                    No,
+                    format!("the outcome `{action}` carried the decision out"),
+                )
+            } else if revision.has(Rule::OutcomesNeedMeaning)
+                && interpretation
+                    .decided_after(stop.record)
+                    .as_ref()
+                    .is_some_and(carries_out)
+                && !stop.result().as_ref().is_some_and(carries_out)
+            {
+                (
+                    NotEvidenced,
+                    format!(
+                        "the outcome `{action}` carried out a new decision, which lifts no stop"
+                    ),
+                )
+            } else {
                 return None;
             }
-            (
-                No,
-                format!("the outcome `{action}` carried the decision out"),
-            )
         }
         RecordKind::Outcome => judge_outcome(record, stop)?,
         RecordKind::Tool if record.get(field::STATUS) != Some(Status::Refused) => {

@@ -318,6 +318,9 @@ pub(super) fn write_violations(
         0 if selection.expired_rating().is_some() => {
             page.text("p", "No violation is recorded in the cases that remain.");
         }
+        0 if !selection.figures.trials.violations.is_empty() => {
+            page.text("p", "No violation is recorded in real use.");
+        }
         0 => page.text("p", "No violation is recorded."),
         1..=ITEMS_MAX => page.table("What went wrong", &columns("Case"), by_case),
         _ => page.table("What went wrong", &columns("Cases"), by_question),

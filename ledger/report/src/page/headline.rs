@@ -70,7 +70,11 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, has_gaps: bool) 
     } else {
         has_gaps || selection.governed() != Rating::Yes || lacks_law_or_test(selection)
     };
-    if lacks_evidence {
+    // Trials alone give no answer, and leave no gap to point to.
+    let figures = &selection.figures;
+    let is_all_trials =
+        selection.bundle.revision() >= Revision::V6 && figures.cases == figures.trials.cases;
+    if lacks_evidence && (has_gaps || !is_all_trials) {
         text.push("Not everything is evidenced: see below.".to_owned());
     }
 

@@ -48,7 +48,8 @@ fn write_first_page(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
     if is_on_one_case {
         write_own_case(page, selection);
     } else {
-        if selection.figures.cases > 1 {
+        let is_all_trials = selection.figures.cases == selection.figures.trials.cases;
+        if selection.figures.cases > 1 && !(is_all_trials && page.revision >= Revision::V6) {
             write_figures(page, selection);
         }
         section(page, "What was decided", |page| {

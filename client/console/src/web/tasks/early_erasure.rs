@@ -2,7 +2,7 @@
 
 use candor_client::Client;
 use candor_ledger::ids::Seq;
-use candor_records::findings::{Action, Remedy};
+use candor_records::findings::Action;
 
 use crate::findings::early_erasure_facts;
 use crate::findings::steps::{self, StepDraft};
@@ -52,7 +52,7 @@ pub(super) async fn resolve(client: &Client, rules: &[String], reason: &str) {
         let draft = StepDraft {
             action: Action::Resolve,
             owner: None,
-            remedy: Some(Remedy::NoChange),
+            remedy: None,
             note: Some(format!(
                 "The erasure was confirmed despite the warning. Reason: {reason}"
             )),

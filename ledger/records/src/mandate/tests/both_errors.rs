@@ -149,6 +149,7 @@ fn only_the_mapped_outcome_that_carries_a_decision_out_is_compared() {
         (vec![regret, overridden, invited], Yes),
         (vec![stopped, regret], No),
         (vec![stopped, unmapped], Yes),
+        (vec![stopped, &decision("shortlist"), invited], NotEvidenced),
     ] {
         let case = [vec![rejected], steps].concat();
         assert_eq!(verdict(&mandate, &case).governed(), expected, "{case:?}");
