@@ -802,3 +802,37 @@ fn the_question_is_the_strongest_that_the_policy_and_the_date_allow() {
     assert_eq!(ask(&early, &own, &whole_period), "range-not-covered");
     assert_eq!(ask(&early, &own, &complete), "range-not-covered");
 }
+
+#[test]
+fn a_report_names_the_ignored_override_and_cannot_drop_the_meaning_from_another_version() {
+    let mut ledger = Ledger::new();
+    let overridden = json!({"action": "override", "prediction": "approved"});
+    let hexadecimal = "0123456789abcdef0123456789abcdef";
+    for (id, action) in [("obeyed", "x"), ("ignored", "y"), (hexadecimal, "z")] {
+        let subject = format!("decision:{id}");
+        ledger.decide(id, &json!({"prediction": "declined"}));
+        ledger.add("anna", &subject, "review", &overridden);
+        ledger.add("app", &subject, "outcome", &json!({"action": action}));
+    }
+
+    let mut vocabulary = candor_records::mandate::Vocabulary::default();
+    vocabulary.add("x", Some("approved"));
+    vocabulary.add("y", Some("declined"));
+    let fields = vocabulary.to_fields().into_json().into();
+    let statement = ledger.add("risk", "model:scorer/2", "model", &fields);
+    ledger.finish();
+
+    let genuine = ledger.report(&loans(), &[]);
+    assert_eq!(ledger.codes(&genuine), [""; 0]);
+    let codes = ledger.codes(&ledger.report(&loans(), &[statement]));
+    assert!(codes.contains(&"entry-hidden"), "{codes:?}");
+
+    let page = genuine.render().unwrap();
+    let (first_page, _) = page.split_once("Details, laws and method").unwrap();
+    let (_, unconfirmed) = first_page
+        .split_once("that this was carried out: ")
+        .unwrap();
+    let (unconfirmed, _) = unconfirmed.split_once("</li>").unwrap();
+    assert!(unconfirmed.ends_with("), ignored."), "{unconfirmed}");
+    assert!(!unconfirmed.contains("obeyed") && !first_page.contains(hexadecimal));
+}
