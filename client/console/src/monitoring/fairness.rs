@@ -59,6 +59,9 @@ pub(crate) struct Analysis {
 struct Positives {
     predictions: BTreeSet<u32>,
     truths: BTreeSet<u32>,
+    /// By model, the keys of its own results that are only implied to be positive. On levels from 1
+    /// to 5, the true result 1 is a level, and does not mean "true".
+    own_labels: BTreeSet<(u32, String)>,
 }
 
 /// A model version, in one month or in all.
@@ -160,19 +163,22 @@ impl Analysis {
 
         let positive = normalize_labels(&self.positive);
         let mut positive_truth = normalize_labels(&self.positive_truth);
+        let mut own_labels = BTreeSet::new();
         if positive_truth.is_empty() {
             positive_truth.clone_from(&positive);
-            // On levels from 1 to 5, the true result 1 is a level, and does not mean "true".
-            let own_labels: BTreeSet<_> = results
-                .clone()
-                .map(|result| label_key(census.names.get(result)))
-                .collect();
             for (word, opposite) in TRUE_WORDS {
                 // With `--positive 0`, the true result 1 is negative.
-                if !positive.contains(&label_key(opposite))
-                    && !own_labels.contains(&label_key(word))
-                {
+                if !positive.contains(&label_key(opposite)) {
                     positive_truth.insert(label_key(word));
+                }
+            }
+
+            for class in census.classes.keys() {
+                for result in [class.prediction, class.result].into_iter().flatten() {
+                    let key = label_key(census.names.get(result));
+                    if positive_truth.contains(&key) && !positive.contains(&key) {
+                        own_labels.insert((class.model, key));
+                    }
                 }
             }
         }
@@ -195,6 +201,7 @@ impl Analysis {
         Ok(Positives {
             predictions: positive_labels("prediction", &positive, results, &census.names)?,
             truths: positive_labels("true result", &positive_truth, truths, &census.names)?,
+            own_labels,
         })
     }
 
@@ -323,7 +330,10 @@ fn count_by_slice<'n>(
         let is_selected = result
             .map(|label| positives.predictions.contains(&label))
             .or(class.prediction.map(|_| false));
-        let truth = class.truth.map(|label| positives.truths.contains(&label));
+        let truth = class.truth.map(|label| {
+            let own = (class.model, label_key(names.get(label)));
+            positives.truths.contains(&label) && !positives.own_labels.contains(&own)
+        });
         let counts = Counts::new(*decisions, is_selected, truth);
         let group = class.group.map(|label| names.get(label));
 

@@ -336,6 +336,37 @@ fn a_perfect_model_is_accurate_however_its_labels_are_spelled() {
 }
 
 #[test]
+fn the_true_result_1_means_true_only_for_a_model_that_has_no_such_level() {
+    with_ledger(async |ledger| {
+        for id in 0..24 {
+            let level = [1, 5][id % 2];
+            let word = ["5", "no"][id % 2];
+            for (model, prediction, truth) in [
+                ("levels", json!(level), level),
+                ("words", json!(word), 1 - id % 2),
+            ] {
+                let records = json!([
+                    {"model": model, "prediction": prediction, "band": "a"},
+                    {"kind": "outcome", "truth": truth},
+                ]);
+                ledger.add_all(&json!({"id": format!("{model}-{id}")}), &records);
+            }
+        }
+
+        let tables = tables(&ledger.replica().await).await;
+        let mut found = analysis("", "5", "band")
+            .run(&tables, &ledger.client)
+            .await
+            .unwrap();
+        found
+            .rows
+            .retain(|row| row.slice.month.is_none() && row.group.is_some());
+        let found = rows(&[found.to_table().unwrap()], "model,accuracy");
+        assert_eq!(found, ["levels,1.0", "words,1.0"]);
+    });
+}
+
+#[test]
 fn a_segment_outside_the_period_still_tells_that_a_field_is_one_of_decisions() {
     with_ledger(async |ledger| {
         let bins = json!([{"field": "prediction", "labels": ["yes", "no"], "counts": [70, 30]}]);
