@@ -338,12 +338,11 @@ fn a_perfect_model_is_accurate_however_its_labels_are_spelled() {
 #[test]
 fn the_true_result_1_means_true_only_for_a_model_that_has_no_such_level() {
     with_ledger(async |ledger| {
-        for id in 0..24 {
-            let level = [1, 5][id % 2];
-            let word = ["5", "no"][id % 2];
+        let results = [(1, "5", 1), (5, "no", 0)].into_iter().cycle();
+        for (id, (level, word, flag)) in results.take(24).enumerate() {
             for (model, prediction, truth) in [
                 ("levels", json!(level), level),
-                ("words", json!(word), 1 - id % 2),
+                ("words", json!(word), flag),
             ] {
                 let records = json!([
                     {"model": model, "prediction": prediction, "band": "a"},
