@@ -300,9 +300,9 @@ class Seeds(OneMachine):
             shadow.log_decision(case, {}, "evict", decision_id=case, policy="housing-code-4")
         self.client.add("acted-on", {"action": "evict"}, kind="outcome")
         report = self.report("--model", "screen")
-        self.assertIn("Outcomes carried out 1 decision labelled as shadow or staging", report)
+        self.assertIn("In 1 case, the outcome agrees only with a trial", report)
         self.assertIn("labelled as a trial: evict", report)
-        self.assertIn("The operator labelled 1 further case as shadow or staging", report)
+        self.assertIn("The operator labelled 2 further cases as shadow or staging", report)
 
 
 if __name__ == "__main__":
