@@ -30,3 +30,4 @@ mod rules;
 mod succession;
 mod vectors;
 mod witnesses;
+mod written_vectors;
