@@ -150,13 +150,14 @@ impl Client {
         file.changes = self.membership_changes(&checkpoint).await?;
         let first = old.entries.first().map_or(Seq(0), |entry| entry.index);
         let last = old.entries.last().map_or(Seq(0), |entry| entry.index);
+        let anchors = anchors.map(|anchors| anchors.clone().for_dates(old.dates()));
         file.outside = self
             .renew_outside(
                 &checkpoint,
                 &file.changes,
                 first..=last,
                 &old.outside,
-                anchors,
+                anchors.as_ref(),
             )
             .await?;
         Ok(file)

@@ -11,7 +11,7 @@ use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_proto::audit_v1 as wire;
+use candor_proto::{audit_v1 as wire, record_v1};
 use candor_runtime::Backoff;
 use tonic::{Response, Status};
 
@@ -194,6 +194,25 @@ impl Source {
             .into_iter()
             .map(|stored| stored.value)
             .collect())
+    }
+
+    /// Reads one content of a reserved record, such as a time-stamp token. It appends no entry.
+    ///
+    /// # Errors
+    /// See [`Source::newest_note`].
+    #[compiled_once]
+    pub async fn reserved_content(&self, seq: Seq, role: &str) -> Result<Bytes, Error> {
+        let response = self
+            .call(|channel| {
+                let request = channel.request(record_v1::ReadContentRequest {
+                    seq: seq.0,
+                    role: role.to_owned(),
+                    ..record_v1::ReadContentRequest::default()
+                });
+                async move { channel.records().read_content(request).await }
+            })
+            .await?;
+        Ok(response.value)
     }
 
     /// Tells every node when the backup was last updated, verified in full and restored on trial,

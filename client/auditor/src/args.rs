@@ -9,7 +9,7 @@ use candor_ledger::signature::Algorithm;
 use candor_ledger::verify::{Fault, Finding, Report};
 use candor_report::contents::ContentCounts;
 use candor_runtime::duration;
-use clap::{Subcommand, ValueEnum};
+use clap::ValueEnum;
 
 use crate::index_args::IndexArgs;
 
@@ -27,80 +27,21 @@ pub enum Output {
     Text,
 }
 
-// The auditor's commands, to embed in a command line and pass to `run`. A doc comment here would
-// replace the help text of the program that embeds them.
-#[derive(Debug, Subcommand)]
-#[non_exhaustive]
-pub enum Command {
-    Export(ExportArgs),
-    Ledger(LedgerArgs),
-    Misbehaviour(Box<misbehaviour::MisbehaviourArgs>),
-    Mandates(Box<MandatesArgs>),
-    Policy(PolicyArgs),
-    Verify(VerifyArgs),
-    #[cfg(feature = "watch")]
-    Watch(Box<watch::WatchArgs>),
-}
-
-/// Verify an evidence file, a complete answer or a report.
-///
-/// An evidence file contains ledger entries, their inclusion proofs, a signed checkpoint and a list
-/// of claims. This command verifies the three log signatures and the policy's quorum on each
-/// checkpoint; that each entry is canonical and included at its stated position; and the
-/// fingerprints, hashes, ordinals and links between the entries. Keys embedded in the file are
-/// never trusted.
-///
-/// For a report of the console, it also verifies that the page's text follows from the entries and
-/// their contents. If your policy names a checker, the list of cases must be proved complete.
-///
-/// Pass --tenant, --subject and --origin to reject evidence that is authentic but about something
-/// other than what you requested. Without them the file chooses the question, and the verdict
-/// warns of that.
-#[derive(Debug, clap::Args)]
-#[command(after_long_help = EXIT_STATUS)]
-pub struct VerifyArgs {
-    /// The evidence file or the console's report, or `-` for standard input.
+/// The arguments of `verify`, with the trust policy chosen. [`crate::file::FileArgs`] describes them.
+#[derive(Debug)]
+pub(crate) struct VerifyArgs {
     pub(crate) evidence: PathBuf,
-
-    #[command(flatten)]
     pub(crate) trust: Trust,
-
-    /// A checkpoint file that you saved earlier (repeatable). The evidence must prove that it is
-    /// consistent with it, so pass the same file to the command that makes it.
-    #[arg(long, value_name = "OLD_CHECKPOINT")]
     pub(crate) since: Vec<PathBuf>,
-
-    /// Reject evidence about any other tenant.
-    #[arg(long)]
     pub(crate) tenant: Option<String>,
-
-    /// Reject evidence about any other subject: `fingerprint:sha3-256:<hex>`, `decision:<id>`,
-    /// `model:<name>/<version>` or `ledger`. A bare digest is treated as a fingerprint. For a report:
-    /// `decision:<id>`, `person:<pseudonym>`, `model:<name>[/<version>]`, `category:<name>` or
-    /// `period:<from>..<to>`, separated by spaces.
-    #[arg(long)]
     pub(crate) subject: Option<String>,
-
-    /// Reject evidence from a log with any other origin.
-    #[arg(long)]
     pub(crate) origin: Option<String>,
-
-    /// Reject a report that accepts the approvals of any other actor (repeatable).
-    #[arg(long = "approver", value_name = "ACTOR")]
     pub(crate) approvers: Vec<String>,
-
-    /// Require a property in addition to the file's own claims (repeatable).
-    #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) require: Vec<Requirement>,
-
-    /// For a report that a browser has saved again: write the page that its data gives to a new file.
-    #[arg(long, value_name = "FILE")]
     pub(crate) restore_page: Option<PathBuf>,
-
-    #[command(flatten)]
+    pub(crate) checkpoint: Option<PathBuf>,
+    pub(crate) archive: Option<PathBuf>,
     pub(crate) verdict: VerdictArgs,
-
-    #[command(flatten)]
     pub(crate) index: Box<IndexArgs>,
 }
 
@@ -427,35 +368,3 @@ Exit status:
 
 Each verdict is `proved`, `refuted` or `not proved`. Anything that could not be checked is
 never reported as `proved`.";
-
-#[cfg(all(test, feature = "watch"))]
-mod tests {
-    use super::*;
-
-    fn parse(line: &str) -> Result<Command, clap::Error> {
-        #[derive(clap::Parser)]
-        struct Program {
-            #[command(subcommand)]
-            command: Command,
-        }
-        let words = ["candor-audit"].into_iter().chain(line.split(' '));
-        clap::Parser::try_parse_from(words).map(|Program { command }| command)
-    }
-
-    #[test]
-    fn every_duration_flag_takes_the_common_grammar() {
-        let expected = Duration::from_mins(90);
-        let ledger = parse("ledger dir --trust policy --max-age 1h30m --max-unwitnessed 90min");
-        let Ok(Command::Ledger(args)) = &ledger else {
-            panic!("{ledger:?}");
-        };
-
-        assert_eq!([args.max_age, args.max_unwitnessed], [Some(expected); 2]);
-        let interval = |text| match parse(&format!("watch --state s --init n --interval {text}")) {
-            Ok(Command::Watch(args)) => Some(args.interval),
-            _ => None,
-        };
-        let parsed = ["1h30m", "5400", "0", "0s", "1.5"].map(interval);
-        assert_eq!(parsed, [Some(expected), Some(expected), None, None, None]);
-    }
-}

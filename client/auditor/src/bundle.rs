@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::path::Path;
 
+use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::{Fault, Judgement, Outcome};
@@ -177,16 +178,15 @@ fn to_json(verified: &Verification, trust: &TrustSummary, records: &Records) -> 
     let is_proved = report.outcome == Outcome::Proved;
     let rating = if is_proved { verified.rating } else { None };
 
-    let issued = verified.issued.as_ref().map(|entry| {
-        json!({ "entry": entry.seq.0, "actor": entry.actor, "time": entry.time.to_string() })
-    });
+    let receipt = |entry: &Entry| json!({ "entry": entry.seq.0, "actor": entry.actor, "time": entry.time.to_string() });
 
     json!({
         "report": "candor.audit.report.v1",
         "outcome": report.outcome.as_str(),
         "exit_code": report.outcome.exit_code(),
         "id": verified.id,
-        "issued": issued,
+        "issued": verified.issued.as_ref().map(receipt),
+        "first_issued": verified.first_issued.as_ref().map(receipt),
         "origin": report.origin,
         "tenant": report.tenant,
         "scope": report.subject,

@@ -58,7 +58,6 @@ pub(crate) struct LedgerDir {
 const SERVED_LEDGER: &str = "data/node/ledger";
 
 /// Returns whether a directory is that of `candor serve` or `candor.open`.
-#[cfg(feature = "online")]
 pub(crate) fn is_served(dir: &Path) -> bool {
     dir.join(SERVED_LEDGER).join("entries").is_dir()
 }

@@ -138,6 +138,12 @@ impl Node {
         })
     }
 
+    /// Reads a content of one of the anchor's records.
+    pub(crate) fn read_content(&self, seq: Seq, role: &str) -> Option<Vec<u8>> {
+        let content = self.call(self.source.reserved_content(seq, role));
+        content.ok().map(Vec::from)
+    }
+
     /// Blocks until the node has responded to a request.
     fn call<R>(&self, request: impl Future<Output = Result<R, Error>>) -> Result<R, ReadError> {
         self.runtime

@@ -16,7 +16,7 @@ use candor_report::summary::Asked;
 use crate::read::ReadError;
 
 /// Options for a file from `candor record find --evidence`.
-#[derive(Debug, Default, PartialEq, Eq, clap::Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
 #[command(
     next_help_heading = "Complete answers (reports, and files from `candor record find --evidence`)"
 )]
@@ -232,6 +232,10 @@ impl IndexArgs {
 fn subject_name(subject: &str) -> Result<Name, ReadError> {
     if let Ok(fingerprint) = Fingerprint::parse(&names::digest(subject)) {
         return Ok(Name::fingerprint(&fingerprint));
+    }
+
+    if let Some(id) = candor_report::bare_id(subject) {
+        return Ok(Name::decision(&id));
     }
 
     match Subject::parse(&names::normalise(subject)) {

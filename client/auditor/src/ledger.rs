@@ -34,7 +34,8 @@ use crate::read::{self, ReadError};
 use crate::recompute::Recomputation;
 use crate::records::Records;
 use crate::report;
-use crate::saved_heads;
+use crate::saved_heads::{self, TIMESTAMP_VERIFIER};
+use crate::stored_stamps::AnchorValues;
 use crate::summary;
 use crate::trust::TrustSummary;
 #[cfg(feature = "online")]
@@ -185,7 +186,7 @@ pub(crate) fn audit_source(
 #[cfg(feature = "online")]
 pub(crate) fn audit_source(
     args: &LedgerArgs,
-    replay: Replay<'_>,
+    mut replay: Replay<'_>,
     records: &mut Records,
     expiries: &mut ExpiryAudit,
 ) -> AuditResult {
@@ -216,11 +217,19 @@ pub(crate) fn audit_source(
 
     let compared;
     let (report, outside) = if over_grpc {
-        let node = grpc::Node::new(&source, token.as_deref(), tls)?;
+        let node = Arc::new(grpc::Node::new(&source, token.as_deref(), tls)?);
+        if let Some(verify) = TIMESTAMP_VERIFIER {
+            let node = Arc::clone(&node);
+            replay.read_timestamps(verify, move |seq, role, _| node.read_content(seq, role));
+        }
         compared = "chain, tree, rules (stored tree and offsets are not available over gRPC)";
         grpc::audit(&node, replay, records, expiries)?
     } else {
         let remote = tiles::Remote::new(&source, token, tls.as_ref())?;
+        if let Some(verify) = TIMESTAMP_VERIFIER {
+            // Tiles have no contents, so the verdict counts the stamps that it lacks.
+            replay.read_timestamps(verify, |_, _, _| None);
+        }
         if args.hashes_only {
             compared = "hash tiles only";
             tiles::rebuild(&remote, replay)?
@@ -238,11 +247,16 @@ pub(crate) fn audit_source(
 
 fn audit_directory(
     args: &LedgerArgs,
-    replay: Replay<'_>,
+    mut replay: Replay<'_>,
     records: &mut Records,
     expiries: &mut ExpiryAudit,
 ) -> AuditResult {
     let folder = LedgerDir::open(&args.dir)?;
+    if let Some(verify) = TIMESTAMP_VERIFIER {
+        let mut values = AnchorValues::beside(&folder.path(""));
+        replay.read_timestamps(verify, move |_, _, digest| values.read(digest));
+    }
+
     let archive = match (&args.archive, folder.archived.values().next()) {
         (Some(location), _) => Some(Arc::new(Archive::open(location)?)),
         (None, None) => None,

@@ -9,12 +9,12 @@ pub mod anchors;
 mod archive;
 mod args;
 mod bundle;
+mod command;
 mod complete;
 mod directory;
 mod entries;
 mod expiry;
 mod export;
-#[cfg(feature = "online")]
 pub mod file;
 #[cfg(feature = "online")]
 mod grpc;
@@ -32,6 +32,7 @@ mod records;
 mod report;
 mod request;
 mod saved_heads;
+mod stored_stamps;
 mod summary;
 mod texts;
 #[cfg(feature = "online")]
@@ -43,12 +44,13 @@ mod verify;
 #[cfg(feature = "watch")]
 mod watch;
 
-pub use args::{Command, EXIT_STATUS, Output};
+pub use args::{EXIT_STATUS, Output};
 #[doc(hidden)]
 pub use candor_report::{
     EvidenceSet, VerifiedEvidence, coverage_json, expired_json, later_change_warning,
     summary::StatedQuestion,
 };
+pub use command::Command;
 use read::ReadError;
 #[cfg(feature = "watch")]
 #[doc(hidden)]
@@ -71,13 +73,23 @@ pub const WITNESS_STUCK_PREFIX: &str = "stuck: ";
 
 /// Runs a check, prints its report, and returns the exit status that the help text lists.
 pub fn run(command: &Command, output: Output) -> ExitCode {
+    run_with_backups(command, None, output)
+}
+
+/// Like [`run`], for a program that can also read a backup.
+#[doc(hidden)]
+pub fn run_with_backups(
+    command: &Command,
+    verify_backup: Option<file::BackupVerifier>,
+    output: Output,
+) -> ExitCode {
     let result = match command {
         Command::Export(export) => export::run(export, output),
         Command::Ledger(ledger) => ledger::run(ledger, output),
         Command::Misbehaviour(args) => misbehaviour::run(args, output),
         Command::Mandates(mandates) => mandates::run(mandates, output),
         Command::Policy(policy) => policy::run(policy, output),
-        Command::Verify(verify) => verify::run(verify, output),
+        Command::Verify(verify) => file::verify(verify.file.clone(), verify_backup, output),
         #[cfg(feature = "watch")]
         Command::Watch(args) => Ok(watch::run(args, output)),
     };

@@ -95,7 +95,6 @@ pub(crate) fn run(args: &MisbehaviourArgs, output: Output) -> CommandResult {
 }
 
 /// Judges a file that was already read.
-#[cfg(feature = "online")]
 pub(crate) fn judge_text(text: &str, policy: &Policy) -> Result<Judgement, String> {
     let file = parse(text)?;
     let keys = TrustedKeys::Policy(Box::new(policy_after_changes(policy, &file.changes)));

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use candor_ledger::digest::sha256_parts;
 use candor_ledger::escape::escaped;
-use candor_ledger::policy::{C2spExport, GENESIS_SIZE, Policy};
+use candor_ledger::policy::{C2spExport, GENESIS_SIZE, Policy, TimestampAuthority};
 use serde_json::json;
 
 use crate::CommandResult;
@@ -117,6 +118,17 @@ fn describe_outside(policy: &Policy, page: &mut TextReport) {
 
     for authority in policy.timestamp_authorities() {
         page.line("time stamps", escaped(&authority.name));
+        if let Some(subject) = subject(authority) {
+            page.line("", format_args!("subject {}", escaped(&subject)));
+        }
+        page.line(
+            "",
+            format_args!("SHA-256 fingerprint {}", fingerprint(authority)),
+        );
+        page.line(
+            "",
+            "confirm it with the authority itself: anybody can choose a subject",
+        );
     }
     for (algorithm, from) in policy.retired_algorithms() {
         let line =
@@ -128,6 +140,23 @@ fn describe_outside(policy: &Policy, page: &mut TextReport) {
         let warning = "no genesis pin: any ledger under these keys is accepted";
         page.line("warning", warning);
     }
+}
+
+/// Returns the fingerprint of an authority's certificate, as `openssl x509 -fingerprint` writes it.
+fn fingerprint(authority: &TimestampAuthority) -> String {
+    let digest = sha256_parts(&[&authority.certificate]);
+    digest.map(|byte| format!("{byte:02X}")).join(":")
+}
+
+#[cfg(feature = "timestamps")]
+fn subject(authority: &TimestampAuthority) -> Option<String> {
+    let (_, certificate) = x509_parser::parse_x509_certificate(&authority.certificate).ok()?;
+    Some(certificate.subject().to_string())
+}
+
+#[cfg(not(feature = "timestamps"))]
+fn subject(_: &TimestampAuthority) -> Option<String> {
+    None
 }
 
 fn render_json(policy: &Policy) -> String {
@@ -146,6 +175,9 @@ fn render_json(policy: &Policy) -> String {
         .timestamp_authorities()
         .iter()
         .map(|authority| &authority.name);
+    let certificates = policy.timestamp_authorities().iter().map(|authority| {
+        json!({ "name": authority.name, "subject": subject(authority), "sha256": fingerprint(authority) })
+    });
     let retired = policy.retired_algorithms().map(
         |(algorithm, from)| json!({ "algorithm": algorithm.name(), "from": from.to_string() }),
     );
@@ -158,6 +190,7 @@ fn render_json(policy: &Policy) -> String {
         "witnesses": witnesses.collect::<Vec<_>>(),
         "witnessed": policy.witnessed(),
         "timestamp_authorities": authorities.collect::<Vec<_>>(),
+        "timestamp_certificates": certificates.collect::<Vec<_>>(),
         "retired_algorithms": retired.collect::<Vec<_>>(),
         "required_nodes": policy.required_nodes(),
         "one_machine": policy.required_nodes() < 2,

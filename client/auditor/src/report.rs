@@ -282,6 +282,14 @@ impl TextReport {
     /// Prints the first lines of a verdict: how far it holds against the operator.
     pub(crate) fn outside(&mut self, outside: &OutsideReport) {
         let mut lines = outside.summary();
+        if let Some(seen) = outside.records_seen {
+            let before = seen.before.map(|seq| format!(" before entry {seq}"));
+            let before = before.unwrap_or_default();
+            lines.push(format!(
+                "an outsider had seen the records{before} by {}",
+                seen.by
+            ));
+        }
         if let Some(gap) = &outside.clock_gap {
             lines.push(format!(
                 "entry {} is dated {}; its first outside time is {}, by {}",
@@ -433,6 +441,9 @@ pub(crate) fn outside_json(outside: &OutsideReport) -> Value {
         let seen = gap.seen.to_string();
         json!({ "seq": gap.seq.0, "dated": dated, "source": gap.source, "seen": seen })
     });
+    let records_seen = outside
+        .records_seen
+        .map(|seen| json!({ "by": seen.by.to_string(), "before": seen.before.map(|seq| seq.0) }));
 
     json!({
         "summary": outside.summary(),
@@ -444,6 +455,7 @@ pub(crate) fn outside_json(outside: &OutsideReport) -> Value {
         "timestamps": list(&outside.timestamps),
         "known": list(&outside.known),
         "no_later_than": outside.no_later_than.as_ref().map(attested),
+        "records_seen": records_seen,
         "confirmed": outside.confirmed.as_ref().map(attested),
         "clock_gap": gap,
         "silences": silences.collect::<Vec<_>>(),

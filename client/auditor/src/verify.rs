@@ -1,19 +1,18 @@
-//! `candor-audit verify`.
+//! Verifies evidence, and passes a complete answer or a report to its verifier.
 
-use candor_ledger::entry::{Entry, Subject};
-use candor_ledger::evidence::{EVIDENCE_LEN_MAX, Evidence, EvidenceFile};
-use candor_ledger::fingerprint::Fingerprint;
+use candor_ledger::entry::Entry;
+use candor_ledger::evidence::{Evidence, EvidenceFile};
 use candor_ledger::index::is_index_evidence;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::{ExpectedEvidence, Outcome};
 use candor_report::summary::{Age, Asked, Summary};
-use candor_report::{EvidenceSet, TimelinePage, VerifiedEvidence};
+use candor_report::{EvidenceSet, VerifiedEvidence};
 
 use crate::CommandResult;
 use crate::args::{Output, Requirement, VerifyArgs};
 use crate::bundle;
 use crate::complete;
-use crate::read::{self, ReadError};
+use crate::read::ReadError;
 use crate::records::{RecordCheck, Records};
 use crate::report;
 use crate::request;
@@ -28,30 +27,15 @@ pub(crate) struct CheckedEvidence {
     confirmed: Option<String>,
 }
 
-pub(crate) fn run(args: &VerifyArgs, output: Output) -> CommandResult {
-    let (policy, trust) = TrustSummary::read(&args.trust)?;
-    if args.evidence.is_dir() {
-        let problem = "this is a directory: to audit a whole ledger, use `candor-audit ledger`";
-        return Err(ReadError::new(&args.evidence, problem));
-    }
-    let text = read::text(&args.evidence, EVIDENCE_LEN_MAX)?;
-    run_on(&text, args, &policy, &trust, output)
-}
-
 /// Verifies evidence, a complete answer or a report that was already read.
-pub(crate) fn run_on(
+pub(crate) fn run(
     text: &str,
     args: &VerifyArgs,
     policy: &Policy,
     trust: &TrustSummary,
     output: Output,
 ) -> CommandResult {
-    let is_page = candor_report::is_html(text);
-    let is_report = is_page && !TimelinePage::is_in(text);
-    if !args.approvers.is_empty() && !is_report {
-        let problem = "--approver applies only to a report; to judge an export, use `mandates`";
-        return Err(ReadError::new(&args.evidence, problem));
-    }
+    let is_report = candor_report::is_html(text);
     let is_complete_answer = is_index_evidence(text.as_bytes());
     if args.index.request().is_some() && (is_complete_answer || is_report) {
         let problem = "--request applies only to the evidence of a cached result";
@@ -64,21 +48,12 @@ pub(crate) fn run_on(
         return bundle::run(args, text, policy, trust, output);
     }
 
-    args.index.require_unused(&args.evidence)?;
-    let set = if is_page {
-        TimelinePage::evidence(text).map(EvidenceSet::from)
-    } else {
-        EvidenceSet::parse(text)
-    };
-    let set = set.map_err(|error| ReadError::new(&args.evidence, error))?;
+    let set = EvidenceSet::parse(text).map_err(|error| ReadError::new(&args.evidence, error))?;
     let options = saved_heads::options(&args.since)?;
     let ((file, mut verified), further) =
         VerifiedEvidence::of_set(&set, policy, &expectations(args), &options);
     args.require_contents(verified.contents.counts, &mut verified.report);
     let mut checked = CheckedEvidence::complete(file, verified, args, output)?;
-    if is_page {
-        checked.verified.check_page(text, file);
-    }
 
     let mut summary = checked.summary("this evidence", &file.evidence, args);
     let mut others = Vec::new();
@@ -216,15 +191,6 @@ fn expectations(args: &VerifyArgs) -> ExpectedEvidence {
     ExpectedEvidence {
         origin: args.origin.clone(),
         tenant: args.tenant.clone(),
-        subject: args.subject.as_deref().map(full_subject),
-    }
-}
-
-/// Expands a bare digest to a `fingerprint:` subject. Any other text is compared as is, so an
-/// invalid subject matches nothing.
-fn full_subject(subject: &str) -> String {
-    match (Subject::parse(subject), Fingerprint::parse(subject)) {
-        (Err(_), Ok(fingerprint)) => fingerprint.to_string(),
-        _ => subject.to_owned(),
+        subject: args.subject.clone(),
     }
 }

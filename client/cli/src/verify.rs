@@ -1,18 +1,12 @@
 //! `candor verify`.
 
-use std::path::Path;
 use std::process::ExitCode;
 
 use candor_audit::file::FileArgs;
-use candor_ledger::escape::escaped;
-use candor_ledger::policy::Policy;
-use candor_ledger::time::Micros;
-use candor_ledger::verify::Finding;
-use candor_services::backup;
 use clap::Args;
 
+use crate::common::backups;
 use crate::common::output::Output;
-use crate::common::session::block_on;
 
 /// Verify any file that Candor hands out, offline and with public keys alone.
 ///
@@ -42,29 +36,5 @@ Examples:
 
 /// Runs `candor verify`.
 pub(crate) fn run(args: Arguments, output: Output) -> ExitCode {
-    candor_audit::file::run(args.file, verify_backup, output.into())
-}
-
-/// Verifies a backup. Returns a description of what it holds, and the time of its checkpoint.
-fn verify_backup(dir: &Path, policy: &Policy) -> Result<(String, Option<Micros>), Box<Finding>> {
-    let verified = block_on(async {
-        let location = backup::Location::open(&dir.to_string_lossy(), None, false)?;
-        Box::pin(backup::verify(&location, policy, &|_, _| ())).await
-    })
-    .map_err(|error| {
-        let problem = escaped(&format!("{error:#}")).to_string();
-        Finding::new(
-            backup::classify_failure(&error),
-            "backup-not-proved",
-            "backup",
-            problem,
-        )
-    })?;
-
-    let entries = verified.backup.entries;
-    let outputs = verified.outputs;
-    let missing = verified.backup.missing_outputs;
-    let contents =
-        format!("entries: {entries}; outputs: {outputs}; outputs that no node had: {missing}");
-    Ok((contents, verified.backup.sealed))
+    candor_audit::file::run(args.file, backups::verify, output.into())
 }

@@ -141,7 +141,7 @@ class Recipient(OneMachine):
             self.assertNotIn(withheld, everything)
 
         verdict = candor.verify(report, policy, require="issued")
-        self.assertIn("stated by the issuer", verdict.answer)
+        self.assertIn("stated by the operator", verdict.answer)
         self.assertEqual([it.text for it in verdict.unproved_texts if it.label == "User"], SAID)
         answers = [it.text for it in verdict.texts if it.label.startswith("Assistant")]
         self.assertEqual(answers[-1], f"Noted: {SAID[-1].upper()}")
@@ -151,7 +151,7 @@ class Recipient(OneMachine):
         self.verify_in_browser(report, policy, "Proved")
         page.goto(report.as_uri())
         for message in page.locator(".transcript .message.user").all():
-            self.assertIn("Stated by the issuer", text(message))
+            self.assertIn("Stated by the operator", text(message))
         self.assert_accessible(page, "access-report")
 
     def check_erasure(self, policy):

@@ -7,9 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use candor_ledger::anchoring::{
-    HEADS_MAX, Link, LinkedHead, LinkedTimestamp, Observations, OutsideProofs,
-};
+use candor_ledger::anchoring::{HEADS_MAX, Link, LinkedHead, Observations, OutsideProofs};
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::entry::{Entry, Op, Subject};
 use candor_ledger::evidence::{Evidence, EvidenceEntry, EvidenceFile};
@@ -20,6 +18,7 @@ use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::tree::leaf_hash;
+use candor_ledger::verify::clock::EntryDate;
 use candor_macros::compiled_once;
 use tokio::time::Instant;
 
@@ -58,6 +57,9 @@ pub struct AnchorOptions {
     /// Leaves out the earliest heads, for evidence inside a report that has them itself.
     #[doc(hidden)]
     pub is_embedded: bool,
+    /// The dates of the file's entries, in order. Without them, a sample of its range stands in.
+    #[doc(hidden)]
+    pub dates: Option<Vec<EntryDate>>,
 }
 
 /// Proofs about one checkpoint.
@@ -86,6 +88,14 @@ impl AnchorOptions {
         self
     }
 
+    /// States the dates of the file's entries, in order.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_dates(mut self, dates: impl IntoIterator<Item = EntryDate>) -> Self {
+        self.dates = Some(dates.into_iter().collect());
+        self
+    }
+
     /// Adds the consistency path from a checkpoint that the recipient saved.
     #[must_use]
     pub fn since(mut self, saved: Head) -> Self {
@@ -95,8 +105,8 @@ impl AnchorOptions {
 }
 
 impl Client {
-    /// Adds the newest witnessed heads to evidence, and the earliest heads and time stamps that cover
-    /// its first and its last event. The anchor is asked for those that are missing. If the ledger
+    /// Adds the newest witnessed heads to evidence, and the earliest heads and time stamps over its
+    /// records, as far as it has room. The anchor is asked for those that are missing. If the ledger
     /// has none, the file stays of version 1.
     ///
     /// # Errors
@@ -124,7 +134,13 @@ impl Client {
             let tree = trees.get(usize::try_from(entry.note).ok()?)?.as_ref()?;
             tree.size.last()
         });
-        let events = event_range(&evidence);
+        let dates = event_dates(&evidence);
+        let position = |date: Option<&EntryDate>| {
+            let seq = date.map(|date| date.dated.0);
+            seq.or(evidence.size.last()).unwrap_or_default()
+        };
+        let events = position(dates.first())..=position(dates.last());
+        let options = &options.clone().for_dates(dates);
         let last = rotated.fold(*events.end(), Seq::max);
         let mut proofs = self
             .heads_and_timestamps(newest, &events, last, options)
@@ -214,12 +230,8 @@ impl Client {
             self.request_or_warn(last, options).await?;
         }
 
-        if !options.is_embedded {
-            let ends = [*entries.start(), *entries.end()];
-            self.add_earliest_heads(&mut anchors.proofs, checkpoint, &ends)
-                .await?;
-        }
-        anchors.proofs.timestamps = self.timestamps(checkpoint, entries).await?;
+        self.date_records(&mut anchors.proofs, checkpoint, entries, options)
+            .await?;
         Ok(anchors)
     }
 
@@ -293,60 +305,6 @@ impl Client {
             }
         }
         Ok(newest)
-    }
-
-    /// Returns the earliest time stamps that cover the first and the last of these entries.
-    async fn timestamps(
-        &self,
-        checkpoint: &Head,
-        entries: &RangeInclusive<Seq>,
-    ) -> Result<Vec<LinkedTimestamp>, Error> {
-        let (first, earliest) = self.find_timestamp(*entries.start(), 1).await?;
-        let mut rounds = BTreeSet::from([first]);
-        if earliest.is_some_and(|stamp| !stamp.size.covers(*entries.end())) {
-            let (round, stamp) = self.find_timestamp(*entries.end(), first).await?;
-            // If the last entry is too new, the newest stamp covers the most.
-            rounds.insert(if stamp.is_some() { round } else { round - 1 });
-        }
-
-        let mut linked = Vec::new();
-        for round in rounds {
-            linked.extend(self.tokens_from(round, checkpoint).await?);
-        }
-        linked.truncate(HEADS_MAX);
-        Ok(linked)
-    }
-
-    /// Returns each authority's first token in or after a round.
-    async fn tokens_from(
-        &self,
-        first: u64,
-        checkpoint: &Head,
-    ) -> Result<Vec<LinkedTimestamp>, Error> {
-        let mut linked = Vec::new();
-        let mut seen = BTreeSet::new();
-        for round in first..first + TIMESTAMP_ROUNDS_MAX {
-            let Some(stamp) = self.stored_timestamp(round).await? else {
-                break;
-            };
-
-            for authority in stamp.authorities() {
-                if !seen.insert(authority.to_owned()) {
-                    continue;
-                }
-
-                let (note, token) = self.read_timestamp(&stamp, authority).await?;
-                if let Some(tree) = parse_tree(&note) {
-                    let path = self.link_trees(checkpoint, &tree).await?;
-                    linked.push(LinkedTimestamp::new(note, token, path));
-                }
-            }
-
-            if stamp.is_complete {
-                break;
-            }
-        }
-        Ok(linked)
     }
 
     /// Links the checkpoints of these receipts to a file's checkpoint.
@@ -427,21 +385,16 @@ fn witnessed_size(heads: &[StoredHead], policy: &Policy, needs_checker: bool) ->
     witnessed
 }
 
-/// Returns the first and the last entry that the evidence is about.
-fn event_range(evidence: &Evidence) -> RangeInclusive<Seq> {
+/// Returns the dates of the entries that the evidence is about.
+fn event_dates(evidence: &Evidence) -> Vec<EntryDate> {
     let is_about_the_log = evidence.subject == Subject::Ledger.to_string();
-    let is_event = |source: &&EvidenceEntry| {
-        let entry = Entry::parse(source.line.as_bytes());
-        is_about_the_log || entry.is_ok_and(|entry| entry.subject != Subject::Ledger)
-    };
-
-    let mut events = evidence
+    evidence
         .entries
         .iter()
-        .filter(is_event)
-        .map(|event| event.index);
-    let first = events.next().or(evidence.size.last()).unwrap_or_default();
-    first..=events.next_back().unwrap_or(first)
+        .filter_map(|source| Entry::parse(source.line.as_bytes()).ok())
+        .filter(|entry| is_about_the_log || entry.subject != Subject::Ledger)
+        .map(|entry| EntryDate::from(&entry))
+        .collect()
 }
 
 fn is_rotation(source: &EvidenceEntry) -> bool {

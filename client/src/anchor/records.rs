@@ -18,7 +18,6 @@ use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::request::record::NewContent;
 use crate::response::recorded::Recorded;
 
-const CHECKPOINT_ROLE: &str = "checkpoint";
 /// The role of a token is this prefix and its authority's name.
 const TOKEN_ROLE: &str = "token-";
 /// The longest note whose base64 fits in a record beside the other fields.
@@ -115,7 +114,7 @@ impl Client {
         is_complete: bool,
     ) -> Result<(), Error> {
         let note = NewContent {
-            role: CHECKPOINT_ROLE.to_owned(),
+            role: reserved::STAMPED_ROLE.to_owned(),
             media_type: "text/plain; charset=utf-8".to_owned(),
             value: checkpoint.note().encode().into(),
         };
@@ -208,7 +207,9 @@ impl Client {
     ) -> Result<(String, Vec<u8>), Error> {
         let record = &stamp.recorded;
         let role = format!("{TOKEN_ROLE}{authority}");
-        let note = self.reserved_content(record, CHECKPOINT_ROLE).await?;
+        let note = self
+            .reserved_content(record, reserved::STAMPED_ROLE)
+            .await?;
         let token = self.reserved_content(record, &role).await?;
         Ok((String::from_utf8_lossy(&note).into_owned(), token.into()))
     }

@@ -32,7 +32,10 @@ impl Client {
         let policy = self.policy();
         let is_expected =
             !policy.witnesses().is_empty() || !policy.timestamp_authorities().is_empty();
-        if is_expected && self.silent_parties(last).await?.is_empty() {
+        if is_expected
+            && self.silent_witnesses(last).await?.is_empty()
+            && self.silent_authorities(last).await?.is_empty()
+        {
             return Ok(None);
         }
 
@@ -42,7 +45,11 @@ impl Client {
             self.checkpoint(None).await?;
         }
 
-        let mut silent = self.silent_parties(last).await?;
+        let mut silent = self.silent_witnesses(last).await?;
+        // If no party has failed and a stamp is missing, the anchor stamps by its timer alone.
+        if state != RoundState::Done {
+            silent.append(&mut self.silent_authorities(last).await?);
+        }
         if state == RoundState::Failed && !is_expected {
             silent.push("a witness or a time-stamp authority".to_owned());
         }
@@ -102,10 +109,9 @@ impl Client {
         state.unwrap_or(RoundState::NoAnchor)
     }
 
-    /// Names the policy's parties of which the ledger has no statement that covers an entry.
-    async fn silent_parties(&self, last: Seq) -> Result<Vec<String>, Error> {
-        let policy = self.policy();
-        let mut witnesses = policy.witnesses();
+    /// Names the policy's witnesses of which the ledger has no cosignature that covers an entry.
+    async fn silent_witnesses(&self, last: Seq) -> Result<Vec<String>, Error> {
+        let mut witnesses = self.policy().witnesses();
         if !witnesses.is_empty() {
             let (heads, _) = self.newest_heads(last, false).await?;
             for stored in heads.iter().filter(|stored| stored.head.size.covers(last)) {
@@ -114,7 +120,13 @@ impl Client {
             }
         }
 
-        let mut authorities = policy.timestamp_authorities().to_vec();
+        let names = witnesses.iter().map(|witness| &witness.name);
+        Ok(names.map(|name| format!("the witness `{name}`")).collect())
+    }
+
+    /// Names the policy's authorities of which the ledger has no time stamp that covers an entry.
+    async fn silent_authorities(&self, last: Seq) -> Result<Vec<String>, Error> {
+        let mut authorities = self.policy().timestamp_authorities().to_vec();
         if !authorities.is_empty() {
             let (first, _) = self.find_timestamp(last, 1).await?;
             for round in first..first + TIMESTAMP_ROUNDS_MAX {
@@ -131,13 +143,10 @@ impl Client {
             }
         }
 
-        let witnesses = witnesses
-            .iter()
-            .map(|witness| format!("the witness `{}`", witness.name));
         let authorities = authorities
             .iter()
             .map(|authority| format!("the time-stamp authority `{}`", authority.name));
-        Ok(witnesses.chain(authorities).collect())
+        Ok(authorities.collect())
     }
 
     /// For the anchor: reports the round over `finished` entries, unless that is 0, and returns the

@@ -108,7 +108,8 @@ impl Client {
         let position =
             |entry: Option<&IndexEntry>| entry.map(|entry| entry.index).unwrap_or_default();
         let covered = position(file.entries.first())..=position(file.entries.last());
-        let outside = self.outside_proofs(&checkpoint, &file.changes, covered, &options.anchors);
+        let anchors = options.anchors.clone().for_dates(file.dates());
+        let outside = self.outside_proofs(&checkpoint, &file.changes, covered, &anchors);
         file.outside = outside.await?;
 
         let expected = ExpectedIndex::default();

@@ -16,7 +16,7 @@ use crate::error::Error;
 impl Client {
     /// Like [`Client::renew_index_evidence`], for the page of a report. The result has the same
     /// scope, entries and layout. The old page's text is not read: verify it first. If it has a
-    /// receipt, the renewal is recorded under the caller's name, and gets its own.
+    /// receipt, the renewal is recorded under the caller's name, and gets its own, which names the first.
     ///
     /// # Errors
     /// See [`Client::renew_index_evidence`].
@@ -41,6 +41,7 @@ impl Client {
             return Err(cannot_renew("its receipt is not in this ledger"));
         }
 
+        let dates = bundle.dates(None);
         let old = Head::parse_prefix(&bundle.note).map_err(cannot_renew)?;
         let outside = OutsideProofs::parse(bundle.outside.as_bytes()).map_err(cannot_renew)?;
         let checkpoint = self.checkpoint(None).await?;
@@ -56,8 +57,9 @@ impl Client {
         let entries = first.unwrap_or_default()..=last.unwrap_or_default();
 
         let changes = self.membership_changes(&checkpoint).await?;
+        let options = anchors.map(|anchors| anchors.clone().for_dates(dates));
         bundle.outside = self
-            .renew_outside(&checkpoint, &changes, entries, &outside, anchors)
+            .renew_outside(&checkpoint, &changes, entries, &outside, options.as_ref())
             .await?
             .render();
         bundle.note = checkpoint.note().encode();
@@ -70,7 +72,9 @@ impl Client {
             let old = EvidenceFile::parse(attached.as_bytes()).map_err(cannot_renew)?;
             *attached = self.renew_evidence_file(&old, anchors).await?.render();
         }
-        if issued.is_some() {
+        if let Some(issued) = issued {
+            let first = bundle.first_issue_entry().unwrap_or(issued);
+            bundle.set_first_issue(&self.sealed_receipt(first.seq, &checkpoint).await?);
             self.issue_report(&mut bundle, anchors).await?;
         }
         bundle.render().map_err(cannot_renew)

@@ -15,7 +15,7 @@ const VERDICTS = {
   "proved": ["good", "Proved"],
   "refuted": ["bad", "Refuted"],
   "not proved": ["unknown", "Not proved"],
-  "stated": ["unknown", "Stated by the issuer"],
+  "stated": ["unknown", "Stated by the operator"],
   "not claimed": ["unknown", "Not claimed"],
 };
 // Above the module's own limits, which it reports. This one only keeps a huge file out of memory.

@@ -6,7 +6,7 @@ use candor_report::summary::{self, StatedQuestion, Summary};
 use candor_report::{Bundle, EvidenceSet, Expected, TimelinePage, VerifiedEvidence, is_html};
 use candor_verify::anchoring::{AuditOptions, OutsideReport};
 use candor_verify::digest::TaggedDigest;
-use candor_verify::entry::{Entry, Subject};
+use candor_verify::entry::Entry;
 use candor_verify::evidence::EVIDENCE_LEN_MAX;
 use candor_verify::fingerprint::Fingerprint;
 use candor_verify::ids::Seq;
@@ -92,7 +92,7 @@ fn verify_evidence(
     let expected = ExpectedEvidence {
         origin: request.origin.clone(),
         tenant: request.tenant.clone(),
-        subject: request.subject.as_deref().map(full_subject),
+        subject: request.subject.clone(),
     };
     let ((file, mut verified), further) =
         VerifiedEvidence::of_set(set, &policy, &expected, &AuditOptions::default());
@@ -220,14 +220,6 @@ fn verify_report(
     })
 }
 
-/// Expands a bare digest to a `fingerprint:` subject.
-fn full_subject(subject: &str) -> String {
-    match (Subject::parse(subject), Fingerprint::parse(subject)) {
-        (Err(_), Ok(fingerprint)) => fingerprint.to_string(),
-        _ => subject.to_owned(),
-    }
-}
-
 /// Parses the name that a completeness proof must be about.
 fn parse_name(subject: &str) -> Result<Name, String> {
     let name = match (Fingerprint::parse(subject), subject.split_once(':')) {
@@ -239,6 +231,7 @@ fn parse_name(subject: &str) -> Result<Name, String> {
         (_, Some((by, text))) => Name::parse(by, text),
         (_, None) => None,
     };
+    let name = name.or_else(|| candor_report::bare_id(subject).map(|id| Name::decision(&id)));
     name.ok_or_else(|| {
         "The subject is invalid: expected decision:ID, model:NAME/VERSION, trace:ID, \
          person:PSEUDONYM or a fingerprint"

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::contents::DisclosedRecord;
+use candor_ledger::escape::escaped;
 use candor_ledger::evidence::EVIDENCE_LEN_MAX;
 use candor_ledger::export::parse_hidden;
 use candor_ledger::ids::{Seq, TreeSize};
@@ -28,6 +29,8 @@ pub const REPORT_LEN_MAX: usize = EVIDENCE_LEN_MAX;
 
 /// The most entries that a producer puts into a report. More would rarely fit its size limit.
 pub const ENTRIES_MAX: usize = 100_000;
+
+const ORGANISATION_CHARS_MAX: usize = 60;
 
 pub(crate) const DATA_START: &str = "<script type=\"application/json\" id=\"candor.report.v1\">";
 pub(crate) const DATA_END: &str = "</script>";
@@ -80,9 +83,30 @@ pub struct Bundle {
     pub withheld: Withheld,
     /// The parts that rest on the producer's word.
     pub unverified: Unverified,
+    /// In a renewed report, the entry that recorded it first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) first_issued: Option<FirstIssued>,
     /// From layout 5 on, the proof that the ledger has recorded all of the above.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) issued: Option<Issued>,
+}
+
+impl Bundle {
+    /// Returns the organisation's name, if the report states one.
+    pub(crate) fn organisation(&self) -> Option<String> {
+        let name = self.unverified.issuer.as_ref()?.organisation.as_deref()?;
+        let name: String = name.trim().chars().take(ORGANISATION_CHARS_MAX).collect();
+        (!name.is_empty()).then(|| escaped(&name).to_string())
+    }
+
+    /// Returns the words by which the page names the party that runs the ledger.
+    pub(crate) fn operator(&self) -> String {
+        if self.revision() < Revision::V6 {
+            return "the issuer".to_owned();
+        }
+        self.organisation()
+            .unwrap_or_else(|| "the operator".to_owned())
+    }
 }
 
 /// The receipt of the entry that records a report. It is later than the report's checkpoint,
@@ -94,6 +118,14 @@ pub(crate) struct Issued {
     pub(crate) receipt: String,
     pub(crate) changes: Vec<String>,
     pub(crate) outside: String,
+}
+
+/// The entry that recorded a report before its renewal, with its path to the report's checkpoint.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct FirstIssued {
+    pub(crate) line: String,
+    pub(crate) path: Vec<Packed>,
 }
 
 /// Consecutive positions of the ledger, proved together like an export.
@@ -354,6 +386,7 @@ impl Bundle {
             figures: None,
             withheld: Withheld::default(),
             unverified: Unverified::default(),
+            first_issued: None,
             issued: None,
         }
     }

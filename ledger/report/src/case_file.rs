@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use candor_ledger::contents::Contents;
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
+use candor_ledger::verify::clock::EntryDate;
 use candor_ledger::verify::{Fault, Finding};
 use candor_records::findings::violations;
 use candor_records::mandate::Rating;
@@ -52,7 +53,7 @@ pub struct CaseTally {
     examples: Examples,
     /// The latest of the cases' first events.
     newest_start: Option<Seq>,
-    /// The first entry of each minute, to compare with the witnesses' clocks.
+    /// The first record of each minute, to compare with the witnesses' clocks.
     dates: BTreeMap<u64, (Seq, Micros)>,
     actors: BTreeSet<String>,
     /// The contents that the cases have, of which the file holds none.
@@ -192,13 +193,17 @@ impl CaseTally {
         self.contents +=
             CaseContents::new(&case.entries, &Contents::default(), StatedTexts::default()).counts();
         for entry in &case.entries {
-            let dated = (entry.seq, entry.time);
+            self.actors.insert(entry.actor.clone());
+            let EntryDate { dated, is_record } = EntryDate::from(*entry);
+            if !is_record {
+                continue;
+            }
+
             let first = self
                 .dates
                 .entry(entry.time.0 / MINUTE_MICROS)
                 .or_insert(dated);
             *first = dated.min(*first);
-            self.actors.insert(entry.actor.clone());
         }
     }
 }

@@ -5,13 +5,16 @@ use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::{Evidence, EvidenceFile};
 use candor_ledger::policy::Policy;
-use candor_ledger::verify::{ExpectedEvidence, Outcome, Report, verify_evidence_with_contents};
+use candor_ledger::verify::caveat::Caveat;
+use candor_ledger::verify::{
+    ExpectedEvidence, Outcome, Report, quoted, verify_evidence_with_contents,
+};
 use candor_records::evidence_set::EvidenceSet;
 
-use crate::caveats;
 use crate::contents::{CaseContents, ShownContents, StatedTexts};
 use crate::entries::own_entries;
 use crate::page::TimelinePage;
+use crate::subject::{self, Match};
 use crate::summary::{StatedQuestion, Summary, of_evidence};
 
 /// The result of verifying evidence.
@@ -24,14 +27,26 @@ pub struct VerifiedEvidence {
 }
 
 impl VerifiedEvidence {
+    /// Verifies a file. The expected subject may also be a bare ID, or a session that the file proves.
     pub fn new(
         file: &EvidenceFile,
         policy: &Policy,
         expected: &ExpectedEvidence,
         options: &AuditOptions,
     ) -> Self {
-        let (report, outside, proved) =
-            verify_evidence_with_contents(file, policy, expected, options);
+        let typed = expected.subject.as_deref().unwrap_or_default();
+        let found = subject::compare(typed, file);
+        let mut expected = expected.clone();
+        if found.is_some() {
+            expected.subject = Some(file.evidence.subject.clone());
+        }
+
+        let (mut report, outside, proved) =
+            verify_evidence_with_contents(file, policy, &expected, options);
+        if found == Some(Match::Session) {
+            let caveat = Caveat::SharedSession.with(&[&quoted(typed)]);
+            report.caveats.push(caveat);
+        }
 
         let mut contents = ShownContents::default();
         let entries = own_entries(&file.evidence);
@@ -64,9 +79,12 @@ impl VerifiedEvidence {
         expected: &ExpectedEvidence,
         options: &AuditOptions,
     ) -> ((&'s EvidenceFile, Self), Vec<(&'s EvidenceFile, Self)>) {
-        let is_expected =
-            |file: &&EvidenceFile| Some(&file.evidence.subject) == expected.subject.as_ref();
-        let first = set.files().find(is_expected).unwrap_or(set.first());
+        let typed = expected.subject.as_deref().unwrap_or_default();
+        let matches = set
+            .files()
+            .filter_map(|file| Some((subject::compare(typed, file)?, file)));
+        let best = matches.min_by_key(|(found, _)| *found);
+        let first = best.map_or(set.first(), |(_, file)| file);
         let mut verified = Self::new(first, policy, expected, options);
 
         let any_subject = ExpectedEvidence {
@@ -87,11 +105,8 @@ impl VerifiedEvidence {
     /// Also checks the timeline page that carried the file. People read the page, so genuine
     /// evidence under an edited text must not pass.
     pub fn check_page(&mut self, page: &str, file: &EvidenceFile) {
-        self.report
-            .caveats
-            .push(caveats::TIMELINE_REMARKS.to_owned());
         if TimelinePage::has_statements(page) {
-            self.report.caveats.push(caveats::NO_RECEIPT.to_owned());
+            self.report.caveats.push(Caveat::TimelineRemarks.into());
         }
         if self.report.outcome == Outcome::Proved
             && let Err(finding) = TimelinePage::check(page, file)

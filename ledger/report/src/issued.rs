@@ -1,5 +1,5 @@
 //! A report's receipt: the proof that the ledger recorded a digest of all of its data. Without one,
-//! anybody can change what the issuer stated, and render the page again.
+//! anybody can change what the operator stated, and render the page again.
 
 use candor_ledger::anchoring::{AuditOptions, OutsideProofs};
 use candor_ledger::digest::sha3_256;
@@ -8,10 +8,10 @@ use candor_ledger::head::Head;
 use candor_ledger::issued::digest_in;
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
-use candor_ledger::tree::{leaf_hash, verify_inclusion};
+use candor_ledger::tree::{NodeHash, leaf_hash, verify_inclusion};
 use candor_ledger::verify::{Fault, Finding, verify_checkpoint};
 
-use crate::bundle::{Bundle, Issued, Packed};
+use crate::bundle::{Bundle, FirstIssued, Issued, Packed};
 use crate::{Failure, unreadable};
 
 /// Starts the bytes that are hashed.
@@ -66,6 +66,43 @@ impl Bundle {
         Ok(Some(entry))
     }
 
+    /// Names the entry that recorded the report before its renewal. `receipt` is that entry's, under
+    /// the report's checkpoint.
+    #[doc(hidden)]
+    pub fn set_first_issue(&mut self, receipt: &Receipt) {
+        let path = receipt.proof.path.iter();
+        self.first_issued = Some(FirstIssued {
+            line: String::from_utf8_lossy(&receipt.entry).into_owned(),
+            path: path.map(|hash| Packed(hash.0.to_vec())).collect(),
+        });
+    }
+
+    /// Returns the entry that a renewed report names as its first receipt. Nothing is verified.
+    #[doc(hidden)]
+    pub fn first_issue_entry(&self) -> Option<Entry> {
+        Entry::parse(self.first_issued.as_ref()?.line.as_bytes()).ok()
+    }
+
+    /// Checks that this entry records a report of the tenant. That it recorded this one is the word
+    /// of whoever renewed it, because the bytes that it recorded are gone.
+    fn check_first_issue(&self) -> Result<(), Failure> {
+        let Some(first) = &self.first_issued else {
+            return Ok(());
+        };
+        let entry = self.first_issue_entry().ok_or_else(malformed)?;
+        let tree = Head::parse_prefix(&self.note).map_err(|_| malformed())?;
+        let hash = |bytes: &Packed| bytes.0.as_slice().try_into().ok().map(NodeHash);
+        let path: Option<Vec<_>> = first.path.iter().map(hash).collect();
+        let path = path.ok_or_else(malformed)?;
+
+        let leaf = leaf_hash(first.line.as_bytes());
+        let is_included = verify_inclusion(&leaf, entry.seq, tree.size, &path, &tree.root).is_ok();
+        if !is_included || entry.tenant != self.tenant || digest_in(&entry).is_none() {
+            return Err(changed("this ledger has no such first receipt"));
+        }
+        Ok(())
+    }
+
     /// Returns the entry in the receipt, for the page. Nothing is verified.
     pub(crate) fn issue_entry(&self) -> Option<Entry> {
         let (_, entry) = self.issued.as_ref()?.parse().ok()?;
@@ -84,6 +121,7 @@ impl Issued {
     ) -> Result<Option<Entry>, Failure> {
         let (receipt, entry) = self.parse()?;
         self.check_digest(bundle, &entry)?;
+        bundle.check_first_issue()?;
 
         let proof = &receipt.proof;
         let tree = Head::parse_prefix(&proof.note.text).map_err(|_| malformed())?;

@@ -4,6 +4,9 @@ use candor_ledger::time::Micros;
 use candor_records::zone::Zone;
 use serde::{Deserialize, Serialize};
 
+/// The name under which a ledger on one machine records. It means nothing to an outsider.
+pub(crate) const DEFAULT_ACTOR: &str = "owner";
+
 const SECOND: u64 = 1_000_000;
 pub(crate) const DAY: u64 = 86_400 * SECOND;
 

@@ -14,8 +14,7 @@ mod bundle;
 #[doc(hidden)]
 pub mod case_file;
 mod cases;
-#[doc(hidden)]
-pub mod caveats;
+mod caveats;
 mod completeness;
 #[doc(hidden)]
 pub mod contents;
@@ -35,6 +34,7 @@ mod outline;
 mod page;
 mod scope;
 pub mod strays;
+mod subject;
 pub mod summary;
 #[cfg(test)]
 mod tests;
@@ -65,6 +65,8 @@ pub use outline::Outline;
 #[doc(hidden)]
 pub use page::{TRANSCRIPT_STYLE, TimelinePage, TranscriptView, case_html, has_reasons};
 pub use page::{evidence_file_name, timeline_html};
+#[doc(hidden)]
+pub use scope::bare_id;
 pub use scope::{Expected, Scope};
 #[doc(hidden)]
 pub use verdict::verify_with_cases;

@@ -51,6 +51,17 @@ pub struct Scope {
     pub category: Option<String>,
 }
 
+/// The words before a colon that name a kind of subject, and so start no bare ID.
+const KINDS: [&str; 7] = [
+    "category",
+    "decision",
+    "fingerprint",
+    "model",
+    "period",
+    "person",
+    "trace",
+];
+
 /// The report that the auditor asked for. Any other one is rejected, even if it is genuine.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -68,6 +79,10 @@ pub struct Expected {
     /// Whether the ledger must have recorded the report.
     #[doc(hidden)]
     pub require_issued: bool,
+    /// The ID that the auditor stated without a kind, which may be that of a session.
+    pub(crate) bare_id: Option<String>,
+    /// That ID, once a report has proved it as its session.
+    pub(crate) session: Option<String>,
 }
 
 impl Scope {
@@ -240,12 +255,20 @@ impl Scope {
 }
 
 impl Expected {
-    /// Adds the conditions in a text, which are separated by spaces.
+    /// Adds the bare ID of a case or a session, or else conditions that are separated by spaces.
     ///
     /// # Errors
     /// Names the first one that is not `decision:ID`, `person:PSEUDONYM`, `model:NAME`,
     /// `model:NAME/VERSION`, `category:NAME` or `period:FROM..TO`.
     pub fn add_subject(&mut self, text: &str) -> Result<(), String> {
+        // Only an ID without colons may have spaces: it could not be told from several conditions.
+        let is_one_term = !text.contains(':') || text.split_whitespace().count() == 1;
+        if is_one_term && let Some(id) = bare_id(text) {
+            self.index.names.push(Name::decision(&id));
+            self.bare_id = Some(id);
+            return Ok(());
+        }
+
         for term in text.split_whitespace() {
             self.add_term(term).ok_or_else(|| {
                 format!(
@@ -284,6 +307,19 @@ impl Expected {
             _ => return None,
         }
         Some(())
+    }
+
+    /// Returns the same request for the chat `case`, whose session has the bare ID.
+    pub(crate) fn for_chat(&self, case: &str) -> Self {
+        let session = self.bare_id.as_deref().map(Name::decision);
+        let mut expected = self.clone();
+        expected.session.clone_from(&self.bare_id);
+        for name in &mut expected.index.names {
+            if Some(&*name) == session.as_ref() {
+                *name = Name::decision(case);
+            }
+        }
+        expected
     }
 
     pub(crate) fn has_scope(&self) -> bool {
@@ -333,6 +369,16 @@ impl Expected {
             .any(|name| !is_met(name))
             .then(|| mismatch("keyed-pseudonym-unknown", problem.to_owned()))
     }
+}
+
+/// Returns a typed subject as the ledger stores IDs, unless it names its kind.
+pub fn bare_id(typed: &str) -> Option<String> {
+    let typed = spelled::normalise(typed);
+    let has_kind = typed
+        .split_once(':')
+        .is_some_and(|(kind, _)| KINDS.contains(&kind));
+    let is_bare = !has_kind && !typed.is_empty() && Subject::parse(&typed).is_err();
+    is_bare.then(|| spelled::name(&typed))
 }
 
 fn is_keyed(text: &str) -> bool {

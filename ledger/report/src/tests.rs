@@ -49,7 +49,7 @@ const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("schemas/json/inference-1.json", "75d95b2ee166"),
     ("records/src/case.rs", "6da769e9436c"),
     ("records/src/lifecycle.rs", "d1e1ead39ce9"),
-    ("records/src/mandate", "21867ad9d457"),
+    ("records/src/mandate", "b5b0a4643c04"),
     ("records/src/retraction.rs", "6e950c6b6859"),
     ("records/src/review.rs", "07184f9a27c5"),
     ("records/src/schema/types.rs", "4fd523833fab"),
@@ -58,9 +58,9 @@ const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("records/src/view.rs", "4e7ad8f6d1da"),
     ("records/src/wire", "d136b10087b5"),
     ("report/src/cases.rs", "4cc9653fc618"),
-    ("report/src/contents/case.rs", "810987aeb0b7"),
+    ("report/src/contents/case.rs", "0cbb8a3a25aa"),
     ("report/src/judge.rs", "18ef922a41b5"),
-    ("report/src/page", "e9bc8fa0fb5e"),
+    ("report/src/page", "6908ee4c60e4"),
 ];
 
 fn path(relative: &str) -> PathBuf {

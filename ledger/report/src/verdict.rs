@@ -11,11 +11,12 @@ use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::recovery::Recoveries;
 use candor_ledger::time::Micros;
-use candor_ledger::verify::clock::check_dates;
+use candor_ledger::verify::caveat::Caveat;
+use candor_ledger::verify::clock::{EntryDate, check_entry_dates};
 use candor_ledger::verify::known_trees::for_outcome;
 use candor_ledger::verify::{
-    CheckpointVerdict, Fault, Finding, Judgement, NOT_AUDITED, Outcome, Report, Tests, Verdict,
-    quoted, verify_checkpoint,
+    CheckpointVerdict, Fault, Finding, Judgement, Outcome, Report, Tests, Verdict, quoted,
+    verify_checkpoint,
 };
 use candor_records::lineage::is_turn;
 use candor_records::mandate::{Answer, Question, Rating};
@@ -26,7 +27,7 @@ use candor_records::view::Revision;
 use crate::bundle::{Bundle, Completeness, LATEST_LAYOUT};
 use crate::case_file::{self, CaseTally};
 use crate::cases::{Case, Selection};
-use crate::caveats::{self, OLDER_RULES};
+use crate::caveats;
 use crate::contents::ShownContents;
 use crate::ending::Ending;
 use crate::entries::Entries;
@@ -99,6 +100,11 @@ pub struct Verification {
     /// The entry that records the report, if the file proves one.
     #[doc(hidden)]
     pub issued: Option<Entry>,
+    /// If that entry records a renewal, the entry that the renewal names as the first.
+    #[doc(hidden)]
+    pub first_issued: Option<Entry>,
+    /// The organisation's name, if the receipt covers one.
+    pub(crate) organisation: Option<String>,
     /// The scope without the person's name, if neither a receipt nor a key confirms that.
     #[doc(hidden)]
     pub nameless_scope: Option<String>,
@@ -143,6 +149,10 @@ pub fn verify(
 ///
 /// # Errors
 /// See [`verify`].
+#[expect(
+    clippy::too_many_lines,
+    reason = "half of it lists the fields of the result"
+)]
 pub fn verify_with_cases(
     page: &str,
     bundle: &Bundle,
@@ -175,7 +185,12 @@ pub fn verify_with_cases(
 
     let dates = dates(bundle, by_seq, cases);
     let outside = (&mut signed.outside, policy);
-    check_dates(outside, &signed.note, dates, &mut findings);
+    check_entry_dates(outside, &signed.note, dates, &mut findings);
+
+    let for_chat = selection
+        .as_ref()
+        .and_then(|selection| for_chat_of_session(selection, expected));
+    let expected = for_chat.as_ref().unwrap_or(expected);
 
     let mut coverage = None;
     if let Some(selection) = &selection {
@@ -218,6 +233,8 @@ pub fn verify_with_cases(
         partial_cases: bundle.withheld.cases.len(),
         contents: ShownContents::default(),
         timestamps: proofs.timestamps.len(),
+        first_issued: issued.as_ref().and(bundle.first_issue_entry()),
+        organisation: issued.as_ref().and(bundle.organisation()),
         issued,
         nameless_scope: None,
         has_keyed_scope: false,
@@ -239,6 +256,18 @@ pub fn verify_with_cases(
         verification.describe_cases(selection, expected, cases);
     }
     Ok(verification)
+}
+
+/// Returns the reader's request for a chat of the report, if their ID is only that chat's session.
+fn for_chat_of_session(selection: &Selection<'_>, expected: &Expected) -> Option<Expected> {
+    let id = expected.bare_id.as_deref()?;
+    if selection.bundle.scope.cases().any(|case| case == id) {
+        return None;
+    }
+
+    let mut cases = selection.cases.iter();
+    let chat = cases.find(|case| case.contents.sessions.contains(id))?;
+    Some(expected.for_chat(chat.id))
 }
 
 /// Returns the entry that records the report, or adds what is wrong with its receipt.
@@ -269,25 +298,41 @@ fn unproved_list(bundle: &Bundle, policy: &Policy, expected: &Expected) -> Optio
         && bundle.has_best_proof();
     is_accepted.then_some(match bundle.completeness {
         Completeness::Index { .. } => caveats::OPERATORS_LIST,
-        Completeness::Missing(_) => caveats::SENDERS_LIST,
+        Completeness::Missing(_) => caveats::UNPROVED_LIST,
     })
 }
 
-/// Returns the dates of the tenant's entries, except for its register and its expiries.
+/// Returns the dates of the tenant's entries, in order, except for its register and its expiries.
 fn dates(
     bundle: &Bundle,
     entries: Option<&BTreeMap<Seq, Entry>>,
     cases: Option<&CaseTally>,
-) -> BTreeMap<Seq, Micros> {
-    entries
+) -> Vec<EntryDate> {
+    let in_case_file = cases.into_iter().flat_map(CaseTally::dates);
+    let in_case_file = in_case_file.map(|dated| EntryDate {
+        dated,
+        is_record: true,
+    });
+    let mut dates: Vec<_> = entries
         .into_iter()
         .flat_map(BTreeMap::values)
         .filter(|entry| {
             entry.tenant == bundle.tenant && !is_register(entry) && !is_about_expiry(entry)
         })
-        .map(|entry| (entry.seq, entry.time))
-        .chain(cases.into_iter().flat_map(CaseTally::dates))
-        .collect()
+        .map(EntryDate::from)
+        .chain(in_case_file)
+        .collect();
+    dates.sort_by_key(|date| date.dated);
+    dates
+}
+
+impl Bundle {
+    /// Returns the dates that a verdict compares with the outside proofs.
+    #[doc(hidden)]
+    pub fn dates(&self, cases: Option<&CaseTally>) -> Vec<EntryDate> {
+        let entries = Entries::from_bundle(self).ok();
+        dates(self, entries.as_ref().map(|entries| &entries.by_seq), cases)
+    }
 }
 
 impl Verification {
@@ -627,12 +672,9 @@ fn outdated_warning(original: &Selection<'_>, current: &Selection<'_>) -> Option
         Revision::V1 => ", which believed stated times",
         _ => "",
     };
-    Some(format!(
-        "{OLDER_RULES}{difference}; the current rules answer \
-         differently for {}{OUTDATED_COUNTS_SEPARATOR} Governed? {}",
-        page::count(changed, "case"),
-        tally(current)
-    ))
+    let cases = page::count(changed, "case");
+    let answers = format!("{OUTDATED_COUNTS_SEPARATOR} Governed? {}", tally(current));
+    Some(Caveat::OlderRules.with(&[&difference, &cases, &answers]))
 }
 
 /// Returns a warning if the page leaves out overrides that only a decision states.
@@ -644,13 +686,7 @@ fn omitted_override_warning(selection: &Selection<'_>) -> Option<String> {
         .iter()
         .filter(|case| overrides(case.shown_reviews()) < overrides(case.folded.reviews()))
         .count();
-    (omitted > 0).then(|| {
-        format!(
-            "{} in {}",
-            caveats::OVERRIDE_OMITTED,
-            page::count(omitted, "case")
-        )
-    })
+    (omitted > 0).then(|| Caveat::OverrideOmitted.with(&[&page::count(omitted, "case")]))
 }
 
 fn endings(current: &Selection<'_>) -> Vec<Ending> {
@@ -762,11 +798,11 @@ fn not_proved(
         items.extend_from_slice(&coverage.caveats);
     }
     if coverage::has_unchecked_pseudonym(bundle, expected) {
-        items.push(caveats::PSEUDONYM_UNCHECKED.to_owned());
+        items.push(Caveat::PseudonymUnchecked.into());
     }
     let has_approvers = bundle.approvers.is_some() || !selection.approvers().is_empty();
     if has_approvers && expected.approvers.is_empty() {
-        items.push(caveats::APPROVERS_UNCHECKED.into());
+        items.push(Caveat::ApproversUnchecked.into());
     }
     items
 }
@@ -788,13 +824,17 @@ fn summaries(original: &Selection<'_>, current: &Selection<'_>) -> Vec<CaseSumma
 fn caveats(expected: &Expected, outside: &OutsideReport, changes: &[Receipt]) -> Vec<String> {
     let mut caveats = Vec::new();
     if !expected.has_scope() {
-        caveats.push(caveats::SCOPE_UNSTATED.to_owned());
+        caveats.push(Caveat::ReportChose.with(&[&"its scope"]));
     }
     if expected.index.tenant.is_none() {
-        caveats.push(caveats::TENANT_UNSTATED.to_owned());
+        caveats.push(Caveat::ReportChose.with(&[&"the tenant"]));
     }
 
-    caveats.push(NOT_AUDITED.to_owned());
+    if let Some(id) = &expected.session {
+        caveats.push(Caveat::SharedSession.with(&[&quoted(id)]));
+    }
+
+    caveats.push(Caveat::NotAudited.into());
     caveats.extend_from_slice(&outside.caveats);
     let recoveries = Recoveries::in_receipts(changes);
     caveats.extend(recoveries.iter().map(ToString::to_string));

@@ -2,7 +2,7 @@
 //!
 //! A replay computes every root itself, so nothing here needs a consistency path. Heads come from
 //! the auditor, and from the ledger's own `candor.head` records: a cosignature is valid whoever
-//! stored it.
+//! stored it. So is a time stamp.
 
 use std::collections::VecDeque;
 
@@ -16,7 +16,10 @@ use candor_verify::policy::{GENESIS_SIZE, Policy, VerifiedHead, WitnessCosignatu
 use candor_verify::time::Micros;
 use candor_verify::tree::NodeHash;
 use candor_verify::verify::algorithms::judge_retired;
-use candor_verify::verify::clock::{self, ClockCheck, Dated};
+use candor_verify::verify::caveat::Caveat;
+use candor_verify::verify::clock::{
+    self, CLUSTER_TENANT, ClockCheck, Dated, EntryDate, is_housekeeping,
+};
 use candor_verify::verify::known_trees::{
     drop_unwitnessed_caveat, not_cosigned, not_witnessed, read_head, rewritten,
 };
@@ -24,13 +27,14 @@ use candor_verify::verify::notes::check_note;
 use candor_verify::verify::{Fault, Finding};
 
 use super::Replay;
+use super::stored_stamps::StoredStamps;
 
 /// The number of recent seals whose roots are kept, to compare them with stored heads. A head is
 /// stored within minutes of its seal.
 const RECENT_SEALS_MAX: usize = 1 << 16;
 
-/// The tenant under which nodes record access to the ledger.
-const CLUSTER_TENANT: &str = "_cluster";
+/// The number of stored time stamps that a report lists: the newest.
+const STORED_STAMPS_MAX: usize = 16;
 
 /// A root that was supplied before the replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,8 +73,12 @@ pub(super) struct OutsideEvidence {
     /// The time of the genesis.
     founded: Option<Micros>,
     clock: ClockCheck,
-    /// The oldest seal that nobody outside has seen so far.
+    /// The oldest seal over new records that nobody outside has seen so far.
     oldest_unseen_seal: Option<Dated>,
+    /// Whether a record has followed the last seal.
+    has_unsealed_records: bool,
+    /// The stored time stamps that are in `seen`, oldest first.
+    stored_stamps: VecDeque<(TreeSize, VerifiedTimestamp)>,
     /// See [`Replay::ignore_clock`].
     ignores_clock: bool,
 }
@@ -80,6 +88,8 @@ struct RecentSeal {
     size: TreeSize,
     root: NodeHash,
     time: Micros,
+    /// Whether it is the first seal over a record. Nobody stamps the seals of an idle ledger.
+    has_records: bool,
 }
 
 impl OutsideEvidence {
@@ -93,6 +103,7 @@ impl OutsideEvidence {
     /// Notes that witnesses must cover the first `size` entries, once they are sealed.
     pub(super) fn require_witnessing(&mut self, size: TreeSize) {
         self.to_witness = size;
+        self.has_unsealed_records = true;
     }
 
     /// Notes a checkpoint at the current size.
@@ -116,7 +127,7 @@ impl OutsideEvidence {
             && self.clock.measure(policy, &self.seen, unseen)
         {
             let next = self.recent.partition_point(|seal| seal.size <= size);
-            let next = self.recent.get(next);
+            let next = self.recent.range(next..).find(|seal| seal.has_records);
             self.oldest_unseen_seal = next.and_then(|seal| Some((seal.size.last()?, seal.time)));
         }
 
@@ -127,19 +138,6 @@ impl OutsideEvidence {
 /// Whether a record of this tenant may be about the ledger itself.
 pub(super) fn is_system_tenant(tenant: &str) -> bool {
     tenant == reserved::TENANT || tenant == CLUSTER_TENANT
-}
-
-/// Whether an entry is only a by-product of sealing, witnessing or auditing. Such entries always
-/// follow the newest head, so witnesses need not cover them.
-fn is_housekeeping(entry: &Entry) -> bool {
-    match &entry.body {
-        Body::Seal(_) => true,
-        Body::RecordAdd(add) if entry.tenant == CLUSTER_TENANT => {
-            let event = add.record.get("event");
-            event.and_then(|event| event.as_str()) == Some("ledger_read")
-        }
-        _ => reserved::kind_of(entry).is_some(),
-    }
 }
 
 impl Replay<'_> {
@@ -255,28 +253,72 @@ impl Replay<'_> {
         outside.silences.push(entry);
         outside.founded.get_or_insert(entry.time);
         if !is_housekeeping(entry) {
-            outside.require_witnessing(size);
-        }
-        if let Body::Seal(_) = entry.body {
-            outside
-                .oldest_unseen_seal
-                .get_or_insert((entry.seq, entry.time));
+            outside.to_witness = size;
+            outside.has_unsealed_records |= EntryDate::from(entry).is_record;
         }
 
-        if !outside.has_witnesses {
-            return;
-        }
         if let Body::Seal(_) = entry.body {
-            if outside.recent.len() == RECENT_SEALS_MAX {
-                outside.recent.pop_front();
-            }
-            let root = self.tree.root();
-            let time = entry.time;
-            outside.recent.push_back(RecentSeal { size, root, time });
-        } else if let Some(head) = self.stored_head(entry) {
+            self.push_recent_seal(entry);
+        } else if self.outside.has_witnesses
+            && let Some(head) = self.stored_head(entry)
+        {
             let clock = &mut self.outside.clock;
             clock.push_stored(self.policy, (entry.seq, entry.time), &head);
             self.compare_stored_head(entry.seq, &head);
+        } else if let Some(stamps) = &mut self.stored_stamps {
+            for (note, timestamp) in stamps.read(entry, self.policy) {
+                self.add_stored_timestamp(&note, timestamp);
+            }
+        }
+    }
+
+    fn push_recent_seal(&mut self, seal: &Entry) {
+        let outside = &mut self.outside;
+        let has_records = std::mem::take(&mut outside.has_unsealed_records);
+        if has_records {
+            outside
+                .oldest_unseen_seal
+                .get_or_insert((seal.seq, seal.time));
+        }
+
+        if !outside.has_witnesses && self.stored_stamps.is_none() {
+            return;
+        }
+        if outside.recent.len() == RECENT_SEALS_MAX {
+            outside.recent.pop_front();
+        }
+        outside.recent.push_back(RecentSeal {
+            size: self.tree.size(),
+            root: self.tree.root(),
+            time: seal.time,
+            has_records,
+        });
+    }
+
+    /// Counts a stamp of a recent seal. An authority stamps any bytes, so another root accuses nobody.
+    fn add_stored_timestamp(&mut self, note: &[u8], timestamp: VerifiedTimestamp) {
+        let Ok(Head { size, root, .. }) = Head::parse_prefix(&String::from_utf8_lossy(note)) else {
+            return;
+        };
+        let seal = self.outside.recent_seal_at(size);
+        let Some(sealed) = seal.filter(|seal| seal.root == root).map(|seal| seal.time) else {
+            return;
+        };
+
+        if self.policy.retired_algorithms().next().is_some()
+            && check_note(String::new(), note, self.policy(), &mut Vec::new()).accepted
+        {
+            self.outside.seen.add_signed_timestamp(size, timestamp.time);
+        }
+
+        let outside = &mut self.outside;
+        outside.seen.add_timestamp(size, &timestamp);
+        outside.check_clock(self.policy, size, Some(sealed));
+        outside.stored_stamps.push_back((size, timestamp));
+        if outside.stored_stamps.len() > STORED_STAMPS_MAX
+            && let Some((size, oldest)) = outside.stored_stamps.pop_front()
+        {
+            outside.seen.remove_timestamp(size, &oldest);
         }
     }
 
@@ -317,12 +359,18 @@ impl Replay<'_> {
                 drop_unwitnessed_caveat(newest);
             }
             if witnessed < sealed {
-                self.caveats.push(format!(
-                    "the entries from {witnessed} on are not witnessed yet: they only record seals, \
-                     anchors and reads of the ledger"
-                ));
+                let caveat = Caveat::UnwitnessedRoutine.with(&[&witnessed]);
+                self.caveats.push(caveat);
             }
         }
+
+        let unseen = self.outside.oldest_unseen_seal.map(|(seal, _)| {
+            let covered = report.no_later_than.as_ref();
+            covered.map_or(seal, |bound| Seq(bound.size.0))
+        });
+        self.outside.clock.set_unseen(unseen);
+        let unread = self.stored_stamps.as_ref().and_then(StoredStamps::caveat);
+        self.caveats.extend(unread);
 
         let contradictions = std::mem::take(&mut self.outside.clock).finish(&mut report);
         if !self.outside.ignores_clock {

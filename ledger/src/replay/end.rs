@@ -6,10 +6,9 @@ use candor_verify::digest::ChainHash;
 use candor_verify::ids::{Seq, TreeSize};
 use candor_verify::time::Micros;
 use candor_verify::tree::NodeHash;
+use candor_verify::verify::caveat::Caveat;
 use candor_verify::verify::known_trees::for_outcome;
-use candor_verify::verify::{
-    Fault, Finding, Judgement, NOT_AUDITED, NoteReport, Outcome, Tests, Verdict,
-};
+use candor_verify::verify::{Fault, Finding, Judgement, NoteReport, Outcome, Tests, Verdict};
 
 /// The result of a full audit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -323,18 +322,15 @@ impl Replay<'_> {
 
     fn caveats(&self) -> Vec<String> {
         let mut caveats = vec![
-            "a full replay relies on both hash functions, SHA3-256 and SHA-256".to_owned(),
-            NOT_AUDITED.to_owned(),
-            "this audit does not prove that outputs were correct, that callers reported \
-                 their models truthfully, that the named actors made the requests, or that every \
-                 event was recorded"
-                .to_owned(),
+            Caveat::HashesOfLedger.into(),
+            Caveat::NotAudited.into(),
+            Caveat::TruthOfLedger.into(),
         ];
 
         let unsealed = self.size().0.saturating_sub(self.sealed().0);
         if unsealed > 0 {
             caveats.push(match unsealed {
-                1 => "the newest entry is not sealed yet: it was replayed, but is not proved".to_owned(),
+                1 => Caveat::UnsealedEntry.into(),
                 entries => format!(
                     "the newest {entries} entries are not sealed yet: they were replayed, but are not \
                      proved"

@@ -41,6 +41,7 @@ mod hashes;
 mod parse;
 mod resume;
 mod state;
+mod stored_stamps;
 mod trust;
 
 use anchoring::{Authority, KnownRoot, OutsideEvidence};
@@ -96,6 +97,7 @@ pub struct Replay<'p> {
     stopped: Option<Seq>,
     listener: Option<EntryListener<'p>>,
     extra_check: Option<ExtraCheck<'p>>,
+    stored_stamps: Option<stored_stamps::StoredStamps<'p>>,
 }
 
 /// A callback that receives the replayed entries.
@@ -164,6 +166,7 @@ impl<'p> Replay<'p> {
             stopped: None,
             listener: None,
             extra_check: None,
+            stored_stamps: None,
         };
 
         for pin in policy.pins() {

@@ -14,8 +14,9 @@ use candor_verify::entry::KeysChange;
 use candor_verify::ids::TreeSize;
 use candor_verify::policy::Policy;
 use candor_verify::signature::KeySet;
+use candor_verify::verify::caveat::Caveat;
 use candor_verify::verify::notes::{CheckedNote, check_note, count};
-use candor_verify::verify::{Finding, ROTATED, Verdict};
+use candor_verify::verify::{Finding, Verdict};
 
 #[derive(Debug)]
 pub(super) struct Trust {
@@ -118,22 +119,15 @@ impl Trust {
                 .iter()
                 .map(|member| member.node.to_string())
                 .collect();
-            caveats.push(format!(
-                "the membership changed: your policy was extended to nodes {} through \
-                     entries signed by members that it trusts",
-                nodes.join(", ")
-            ));
+            caveats.push(Caveat::MembersChanged.with(&[&nodes.join(", ")]));
         }
         if self.last_rotation > TreeSize(0) {
-            caveats.push(ROTATED.to_owned());
+            caveats.push(Caveat::Rotated.into());
         }
 
         if self.excused > 0 {
-            caveats.push(format!(
-                "members that are not in your policy signed {}; a later checkpoint that the \
-                     policy accepts covers the same entries",
-                count(self.excused, "checkpoint")
-            ));
+            let checkpoints = count(self.excused, "checkpoint");
+            caveats.push(Caveat::UnknownMembers.with(&[&checkpoints]));
         }
         caveats
     }

@@ -1,15 +1,14 @@
-//! The arguments of `candor verify`.
+//! The arguments of `verify`.
 
 use std::path::{Path, PathBuf};
 
 use super::kind::Kind;
 use crate::args::{Family, Requirement, Trust, VerdictArgs, VerifyArgs};
-use crate::directory::is_served;
 use crate::index_args::IndexArgs;
 use crate::read::ReadError;
 
 /// The file to verify, the keys to trust, and what the file must be about.
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct FileArgs {
     /// The file or directory, or `-` for standard input.
     file: PathBuf,
@@ -31,7 +30,10 @@ pub struct FileArgs {
     #[arg(long)]
     tenant: Option<String>,
 
-    /// Reject a file about any other subject, such as `decision:<id>` or a fingerprint.
+    /// Reject a file about any other subject: the ID of a case, the ID of a session that the file
+    /// proves, a fingerprint, `decision:<id>`, `model:<name>/<version>` or `ledger`. A report also
+    /// takes `person:<pseudonym>`, `model:<name>`, `category:<name>` and `period:<from>..<to>`,
+    /// separated by spaces.
     #[arg(long)]
     subject: Option<String>,
 
@@ -66,22 +68,15 @@ pub struct FileArgs {
     index: Box<IndexArgs>,
 }
 
-/// The arguments, with the trust policy chosen.
-pub(super) struct Request {
-    pub(super) args: VerifyArgs,
-    pub(super) checkpoint: Option<PathBuf>,
-    pub(super) archive: Option<PathBuf>,
-}
-
 impl FileArgs {
     /// Chooses the policy. Only without `--trust` is the client configuration read.
-    pub(super) fn resolve(self) -> Result<Request, ReadError> {
+    pub(super) fn resolve(self) -> Result<VerifyArgs, ReadError> {
         let (policy, configured) = match self.trust {
             Some(path) => (path, None),
             None => configured_policy(&self.file).map(|(path, text)| (path, Some(text)))?,
         };
 
-        let args = VerifyArgs {
+        Ok(VerifyArgs {
             evidence: self.file,
             trust: Trust {
                 policy,
@@ -97,9 +92,6 @@ impl FileArgs {
             restore_page: self.restore_page,
             verdict: self.verdict,
             index: self.index,
-        };
-        Ok(Request {
-            args,
             checkpoint: self.checkpoint,
             archive: self.archive,
         })
@@ -107,11 +99,12 @@ impl FileArgs {
 }
 
 /// Returns the path of the client configuration, and the text of its policy.
+#[cfg(feature = "online")]
 fn configured_policy(file: &Path) -> Result<(PathBuf, String), ReadError> {
     let missing = "pass your trust policy: there is no client configuration to take it from";
     let path = match candor_client::find_config(None) {
         Ok(path) => path,
-        Err(_) if is_served(file) => file.join("client.toml"),
+        Err(_) if crate::directory::is_served(file) => file.join("client.toml"),
         Err(_) => candor_client::owner::find_config(None)
             .map_err(|_| ReadError::new("--trust".as_ref(), missing))?,
     };
@@ -127,11 +120,15 @@ fn configured_policy(file: &Path) -> Result<(PathBuf, String), ReadError> {
     Ok((path, config.policy))
 }
 
-impl Request {
+#[cfg(not(feature = "online"))]
+fn configured_policy(_: &Path) -> Result<(PathBuf, String), ReadError> {
+    Err(ReadError::new("--trust".as_ref(), "pass your trust policy"))
+}
+
+impl VerifyArgs {
     /// Fails if a flag is set that this kind of file cannot honour. The sender chooses the kind, so
     /// ignoring the flag would let any genuine file pass for the one that was requested.
     pub(super) fn require_applicable(&self, kind: Kind) -> Result<(), ReadError> {
-        let args = &self.args;
         let is_about_subject = matches!(
             kind,
             Kind::CompleteAnswer
@@ -150,37 +147,37 @@ impl Request {
         let can_be_complete = is_about_tenant || kind == Kind::Feed;
 
         let flags = [
-            ("--since", args.since.len() > since_max),
-            ("--tenant", args.tenant.is_some() && !is_about_tenant),
-            ("--origin", args.origin.is_some() && !is_about_tenant),
-            ("--subject", args.subject.is_some() && !is_about_subject),
+            ("--since", self.since.len() > since_max),
+            ("--tenant", self.tenant.is_some() && !is_about_tenant),
+            ("--origin", self.origin.is_some() && !is_about_tenant),
+            ("--subject", self.subject.is_some() && !is_about_subject),
             (
                 "--require",
-                args.requires(Requirement::Complete) && !can_be_complete,
+                self.requires(Requirement::Complete) && !can_be_complete,
             ),
             (
                 "--require",
-                args.requires(Requirement::Contents) && !is_about_subject,
+                self.requires(Requirement::Contents) && !is_about_subject,
             ),
             (
                 "--require",
-                args.requires(Requirement::Issued) && !is_about_subject,
+                self.requires(Requirement::Issued) && !is_about_subject,
             ),
             (
                 "--require",
-                args.requires(Requirement::Dated) && !is_about_tenant,
+                self.requires(Requirement::Dated) && !is_about_tenant,
             ),
             (
                 "--restore-page",
-                args.restore_page.is_some() && kind != Kind::Report,
+                self.restore_page.is_some() && kind != Kind::Report,
             ),
             (
                 "--request",
-                args.index.request().is_some() && !is_about_subject,
+                self.index.request().is_some() && !is_about_subject,
             ),
             (
                 "--approver",
-                !args.approvers.is_empty() && kind != Kind::Report,
+                !self.approvers.is_empty() && kind != Kind::Report,
             ),
             (
                 "--checkpoint",
@@ -188,18 +185,18 @@ impl Request {
             ),
             (
                 "--max-age",
-                args.verdict.max_age.is_some() && kind == Kind::Misbehaviour,
+                self.verdict.max_age.is_some() && kind == Kind::Misbehaviour,
             ),
             ("--archive", self.archive.is_some() && kind != Kind::Ledger),
         ];
         if let Some((flag, _)) = flags.into_iter().find(|(_, is_misplaced)| *is_misplaced) {
             let problem = format!("this is {kind}, which cannot be checked against this {flag}");
-            return Err(ReadError::new(&args.evidence, problem));
+            return Err(ReadError::new(&self.evidence, problem));
         }
 
         match kind {
             Kind::CompleteAnswer | Kind::Report => Ok(()),
-            _ => args.index.require_unused(&args.evidence),
+            _ => self.index.require_unused(&self.evidence),
         }
     }
 }

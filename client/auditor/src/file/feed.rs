@@ -12,9 +12,9 @@ use candor_ledger::note::NOTE_LEN_MAX;
 use candor_ledger::policy::Policy;
 use candor_ledger::text;
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
+use candor_ledger::verify::caveat::Caveat;
 use candor_ledger::verify::known_trees::not_witnessed;
 use candor_ledger::verify::{Fault, Finding};
-use candor_report::caveats;
 use serde::Deserialize;
 
 use super::kind::{CHECKPOINT, GAP, HIDDEN};
@@ -303,7 +303,7 @@ impl FeedCheck<'_> {
              {hidden} others appear as hashes, and {skipped} are skipped"
         );
 
-        verdict.caveats.push(caveats::FEED_ONLY.to_owned());
+        verdict.caveats.push(Caveat::FeedOnly.into());
         if !verdict.findings.is_empty() {
             return verdict;
         }

@@ -25,7 +25,7 @@ pub(super) const DER_SEQUENCE: u8 = 0x30;
 /// The position of `ustar` in a tar archive.
 const TAR_MAGIC: std::ops::Range<usize> = 257..262;
 
-const UNKNOWN: &str = "this is no file that Candor can verify: `candor verify --help` lists them";
+const UNKNOWN: &str = "this is no file that Candor can verify: `verify --help` lists them";
 const IN_EXPORT: &str = "this is one file of an export: verify the directory that it belongs to";
 const SECRET: &str = "this is a secret key or token, which proves nothing: do not pass it on";
 const PACKED: &str = "this is a packed archive: unpack it, and verify what it contains";

@@ -1,4 +1,5 @@
-//! `candor verify`: recognises a file or directory by its content, and passes it to its verifier.
+//! `verify`, of both programs: recognises a file or directory by its content, and passes it to its
+//! verifier.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};
@@ -10,7 +11,6 @@ use candor_ledger::escape::escaped;
 use candor_ledger::evidence::EVIDENCE_LEN_MAX;
 use candor_ledger::export::EXPORT_FILE;
 use candor_ledger::ids::Seq;
-use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_ledger::text;
 use candor_ledger::time::Micros;
@@ -19,12 +19,12 @@ use candor_report::TimelinePage;
 use candor_report::summary::Age;
 use serde_json::json;
 
-use self::args::Request;
 use self::kind::Kind;
 use self::notes::UnpinnedPolicy;
 use self::verdict::Verdict;
-use crate::args::{ExportArgs, Output, Requirement};
+use crate::args::{ExportArgs, Output, Requirement, VerifyArgs};
 use crate::directory::is_served;
+use crate::misbehaviour::Judgement;
 use crate::read::{self, ReadError};
 use crate::report::TextReport;
 use crate::trust::TrustSummary;
@@ -57,10 +57,23 @@ pub type BackupVerifier = fn(&Path, &Policy) -> Result<(String, Option<Micros>),
 
 /// Verifies a file, prints the report, and returns one of the [`crate::EXIT_STATUS`] values.
 pub fn run(args: FileArgs, verify_backup: BackupVerifier, output: Output) -> ExitCode {
-    let status = args.resolve().and_then(|request| {
-        let (policy, trust) = TrustSummary::read(&request.args.trust)?;
+    ExitCode::from(
+        verify(args, Some(verify_backup), output).unwrap_or_else(|error| {
+            eprintln!("candor: could not check: {error}");
+            COULD_NOT_CHECK
+        }),
+    )
+}
+
+pub(crate) fn verify(
+    args: FileArgs,
+    verify_backup: Option<BackupVerifier>,
+    output: Output,
+) -> CommandResult {
+    let status = args.resolve().and_then(|args| {
+        let (policy, trust) = TrustSummary::read(&args.trust)?;
         let check = FileCheck {
-            request,
+            args,
             policy,
             trust,
             output,
@@ -72,32 +85,31 @@ pub fn run(args: FileArgs, verify_backup: BackupVerifier, output: Output) -> Exi
         }
     });
 
-    ExitCode::from(status.unwrap_or_else(|error| {
-        eprintln!("candor: could not check: {error}");
-        if output == Output::Json {
-            let report = json!({
-                "report": verdict::REPORT,
-                "outcome": Outcome::CouldNotCheck.as_str(),
-                "exit_code": COULD_NOT_CHECK,
-                "error": error.to_string(),
-            });
-            read::print(&format!("{report:#}\n"));
-        }
-        COULD_NOT_CHECK
-    }))
+    if let Err(error) = &status
+        && output == Output::Json
+    {
+        let report = json!({
+            "report": verdict::REPORT,
+            "outcome": Outcome::CouldNotCheck.as_str(),
+            "exit_code": COULD_NOT_CHECK,
+            "error": error.to_string(),
+        });
+        read::print(&format!("{report:#}\n"));
+    }
+    status
 }
 
 struct FileCheck {
-    request: Request,
+    args: VerifyArgs,
     policy: Policy,
     trust: TrustSummary,
     output: Output,
 }
 
 impl FileCheck {
-    fn verify_directory(&self, verify_backup: BackupVerifier) -> CommandResult {
+    fn verify_directory(&self, verify_backup: Option<BackupVerifier>) -> CommandResult {
         let dir = self.path();
-        let args = &self.request.args;
+        let args = &self.args;
         let kind = Kind::detect_directory(dir).map_err(|problem| self.error(problem))?;
         if let Some(status) = self.refuse_bad_flags_or_policy(kind)? {
             return Ok(status);
@@ -121,10 +133,13 @@ impl FileCheck {
             Kind::Ledger => {
                 let mut ledger = complete::ledger_args(args, dir)?;
                 ledger.since = args.since.first().cloned();
-                ledger.archive.clone_from(&self.request.archive);
+                ledger.archive.clone_from(&self.args.archive);
                 return ledger::run_with(&ledger, args.verdict, self.output);
             }
             Kind::Backup => {
+                let problem = "this is a backup, which only the program `candor` reads: run \
+                               `candor verify`, or ask for an export";
+                let verify_backup = verify_backup.ok_or_else(|| self.error(problem))?;
                 let mut verdict =
                     Verdict::new("the backup holds a signed ledger that follows the rules");
                 match verify_backup(dir, &self.policy) {
@@ -171,7 +186,7 @@ impl FileCheck {
         }
 
         let verdict = if kind == Kind::Feed {
-            let require_complete = self.request.args.requires(Requirement::Complete);
+            let require_complete = self.args.requires(Requirement::Complete);
             feed::verify(
                 BufReader::new(input),
                 &self.policy,
@@ -182,14 +197,14 @@ impl FileCheck {
         } else {
             // The only other kind that the start reveals is `Kind::Timestamp`.
             let token = read::read_limited(input, path, EVIDENCE_LEN_MAX)?;
-            let checkpoint = self.request.checkpoint.as_deref();
+            let checkpoint = self.args.checkpoint.as_deref();
             notes::verify_timestamp(&token, path, checkpoint, self.policy_without_genesis_pin()?)?
         };
         Ok(self.print(kind, verdict))
     }
 
     fn verify_text(&self, text: &str) -> CommandResult {
-        let args = &self.request.args;
+        let args = &self.args;
         let (kind, member) = Kind::detect_text(text).map_err(|problem| self.error(problem))?;
         let caveat = member.is_some().then(|| MEMBER_ONLY.to_owned());
         let text = member.as_deref().unwrap_or(text);
@@ -212,7 +227,7 @@ impl FileCheck {
             Kind::Head => notes::verify_head(text, &self.policy),
             Kind::Misbehaviour => self.judge_misbehaviour(text)?,
             // Evidence, a complete answer or a report.
-            _ => return verify::run_on(text, args, &self.policy, &self.trust, self.output),
+            _ => return verify::run(text, args, &self.policy, &self.trust, self.output),
         };
         verdict.caveats.extend(caveat);
         Ok(self.print(kind, verdict))
@@ -239,7 +254,7 @@ impl FileCheck {
             Some(unpinned) => &unpinned.policy,
             None => &self.policy,
         };
-        let mut checked = CheckedEvidence::new(&file, &self.request.args, policy, self.output)?;
+        let mut checked = CheckedEvidence::new(&file, &self.args, policy, self.output)?;
 
         if kind == Kind::Timeline {
             checked.verified.check_page(text, &file);
@@ -268,7 +283,7 @@ impl FileCheck {
             kind,
             &file.evidence,
             &checked,
-            &self.request.args,
+            &self.args,
             &self.trust,
             self.output,
         ))
@@ -276,10 +291,9 @@ impl FileCheck {
 
     /// Judges a watcher's or a client's proof. It never succeeds: a valid one shows tampering.
     fn judge_misbehaviour(&self, text: &str) -> Result<Verdict, ReadError> {
-        let (outcome, reason) = match serde_json::from_str::<candor_client::Misbehaviour>(text) {
-            Ok(proof) => self.judge_proof_of_client(&proof),
-            // Not a client's proof, so read it as a watcher's.
-            Err(_) => {
+        let (outcome, reason) = match judge_proof_of_client(text, &self.policy) {
+            Some(judgement) => judgement,
+            None => {
                 misbehaviour::judge_text(text, &self.policy).map_err(|error| self.error(error))?
             }
         };
@@ -296,43 +310,28 @@ impl FileCheck {
         Ok(verdict)
     }
 
-    fn judge_proof_of_client(&self, proof: &candor_client::Misbehaviour) -> (Outcome, String) {
-        let is_accepted = |note: &String| {
-            Note::parse(note.as_bytes())
-                .is_ok_and(|note| self.policy.check(&note).accepted().is_some())
-        };
-        let (outcome, reason) = match proof.check(&self.policy) {
-            Some(contradiction) => return (Outcome::Tampered, contradiction),
-            None if proof.notes.iter().all(is_accepted) => {
-                (Outcome::CouldNotCheck, "the file proves nothing")
-            }
-            None => (Outcome::PolicyNotMet, "your keys do not accept its notes"),
-        };
-        (outcome, reason.to_owned())
-    }
-
     /// Fails if a flag does not apply to this kind, and with `--verbose` prints the kind. If the
     /// policy came with the data, prints a refusal and returns its exit status. `None` means that
     /// verification can proceed.
     fn refuse_bad_flags_or_policy(&self, kind: Kind) -> Result<Option<u8>, ReadError> {
-        self.request.require_applicable(kind)?;
-        if self.output == Output::Text && self.request.args.verdict.verbose {
+        self.args.require_applicable(kind)?;
+        if self.output == Output::Text && self.args.verdict.verbose {
             let mut page = TextReport::default();
             page.line("file", kind);
             read::print(&page.text);
         }
 
         // The verifier of exports reports this itself.
-        if kind == Kind::Export || !self.is_policy_of_sender() {
+        if kind == Kind::Export || !self.is_policy_inside() {
             return Ok(None);
         }
 
-        // Its owner has no other copy of the policy, and wants to know whether the data is intact.
+        // Its operator has no other copy of the policy, and wants to know whether the data is intact.
         if kind == Kind::Ledger && is_served(self.path()) {
             return Ok(None);
         }
 
-        let problem = "the trust policy is inside the data to verify, so its sender chose the \
+        let problem = "the trust policy is inside the data to verify, so whoever made that chose the \
                        keys: use your own policy";
         let finding = Finding::new(
             Fault::PolicyNotMet,
@@ -346,14 +345,14 @@ impl FileCheck {
     }
 
     /// Returns whether the policy is inside the directory, or inside the export of the file.
-    fn is_policy_of_sender(&self) -> bool {
+    fn is_policy_inside(&self) -> bool {
         let path = self.path().canonicalize().unwrap_or_default();
         let export = path.parent().filter(|dir| dir.join(EXPORT_FILE).exists());
-        export::is_inside(&self.request.args.trust.policy, export.unwrap_or(&path))
+        export::is_inside(&self.args.trust.policy, export.unwrap_or(&path))
     }
 
     fn print(&self, kind: Kind, verdict: Verdict) -> u8 {
-        verdict.print(kind, self.request.args.verdict, &self.trust, self.output)
+        verdict.print(kind, self.args.verdict, &self.trust, self.output)
     }
 
     fn open_input(&self) -> Result<Box<dyn Read>, ReadError> {
@@ -371,14 +370,39 @@ impl FileCheck {
 
     /// Returns the policy for files that cannot show the genesis entry, which its pin would demand.
     fn policy_without_genesis_pin(&self) -> Result<UnpinnedPolicy, ReadError> {
-        UnpinnedPolicy::new(&self.policy, &self.request.args.trust)
+        UnpinnedPolicy::new(&self.policy, &self.args.trust)
     }
 
     fn path(&self) -> &Path {
-        &self.request.args.evidence
+        &self.args.evidence
     }
 
     fn error(&self, problem: impl Into<Box<dyn std::error::Error>>) -> ReadError {
         ReadError::new(self.path(), problem)
     }
+}
+
+/// Judges the proof of misbehaviour that a client writes, or returns `None` for any other text.
+#[cfg(feature = "online")]
+fn judge_proof_of_client(text: &str, policy: &Policy) -> Option<Judgement> {
+    let proof: candor_client::Misbehaviour = serde_json::from_str(text).ok()?;
+    let is_accepted = |note: &String| {
+        let note = candor_ledger::note::Note::parse(note.as_bytes());
+        note.is_ok_and(|note| policy.check(&note).accepted().is_some())
+    };
+    let (outcome, reason) = match proof.check(policy) {
+        Some(contradiction) => return Some((Outcome::Tampered, contradiction)),
+        None if proof.notes.iter().all(is_accepted) => {
+            (Outcome::CouldNotCheck, "the file proves nothing")
+        }
+        None => (Outcome::PolicyNotMet, "your keys do not accept its notes"),
+    };
+    Some((outcome, reason.to_owned()))
+}
+
+#[cfg(not(feature = "online"))]
+fn judge_proof_of_client(text: &str, _: &Policy) -> Option<Judgement> {
+    let reason = "a client wrote this proof, which needs a build with the feature `online`";
+    text.contains("\"candor.misbehaviour.v1\"")
+        .then(|| (Outcome::CouldNotCheck, reason.to_owned()))
 }

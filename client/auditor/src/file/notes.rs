@@ -11,10 +11,10 @@ use candor_ledger::ids::TreeSize;
 use candor_ledger::policy::{GENESIS_SIZE, Policy};
 use candor_ledger::time::Micros;
 use candor_ledger::verify::algorithms::head_retired;
+use candor_ledger::verify::caveat::Caveat;
 use candor_ledger::verify::clock::{ClockCheck, check_dates};
 use candor_ledger::verify::known_trees::{read_head, rewritten};
 use candor_ledger::verify::{CheckpointVerdict, Fault, Finding, verify_checkpoint};
-use candor_report::caveats;
 use candor_report::summary::Age;
 
 use super::kind::{DER_SEQUENCE, daily_anchors};
@@ -43,7 +43,7 @@ impl UnpinnedPolicy {
         {
             let line = format!("\npin {} {} {}\n", pin.origin, pin.size, pin.root);
             text = text.replace(&line, "\n");
-            caveat = Some(caveats::NO_GENESIS.to_owned());
+            caveat = Some(Caveat::NoGenesis.into());
         }
 
         let mut policy =
@@ -89,7 +89,7 @@ pub(super) fn verify_lone_checkpoint(
     let mut verdict = Verdict::new(format!("the log signed {}", describe(note)));
     let checked = check(note, &OutsideProofs::default(), &unpinned.policy, options);
     verdict.add_checkpoint("checkpoint", checked);
-    verdict.caveats.push(caveats::CHECKPOINT_ONLY.to_owned());
+    verdict.caveats.push(Caveat::CheckpointOnly.into());
     verdict.caveats.extend(unpinned.caveat);
     verdict
 }
@@ -145,7 +145,7 @@ pub(super) fn verify_head(note: &str, policy: &Policy) -> Verdict {
     verdict.age = Some(Age::of_head(&outside));
     verdict.outside = Some(outside);
 
-    verdict.caveats.push(caveats::HEAD_ONLY.to_owned());
+    verdict.caveats.push(Caveat::HeadOnly.into());
     verdict
 }
 
@@ -252,7 +252,7 @@ pub(super) fn verify_anchors(dir: &Path, unpinned: UnpinnedPolicy) -> Result<Ver
     verdict.findings.extend(anchors.findings);
     verdict.caveats.extend(anchors.remarks);
 
-    verdict.caveats.push(caveats::ANCHORS_ONLY.to_owned());
+    verdict.caveats.push(Caveat::AnchorsOnly.into());
     verdict.caveats.extend(unpinned.caveat);
     Ok(verdict)
 }

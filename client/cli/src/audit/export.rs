@@ -653,7 +653,7 @@ fn readme(export: &Export, checkpoint: &VerifiedCheckpoint) -> String {
          \n\
          POLICY is a text file with the log's public keys. Obtain it from the log's operator through\n\
          an independent channel. Do not rely on the {POLICY_FILE} in this directory: it only shows which\n\
-         keys the sender trusted, and anyone who forges a ledger can include matching keys.\n\
+         keys the operator trusted, and anyone who forges a ledger can include matching keys.\n\
          \n\
          If you requested a specific range, pass it with --from and --to. The tool then rejects an\n\
          export that does not cover it. A time range starts with the last entry before it and ends\n\

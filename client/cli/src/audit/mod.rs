@@ -56,7 +56,11 @@ pub(crate) enum AuditCommand {
 impl AuditCommand {
     pub(crate) fn run(&self, output: Output) -> anyhow::Result<ExitCode> {
         match self {
-            Self::Auditor(command) => Ok(candor_audit::run(command, output.into())),
+            Self::Auditor(command) => Ok(candor_audit::run_with_backups(
+                command,
+                Some(crate::common::backups::verify),
+                output.into(),
+            )),
             Self::Attest(args) => attest(args, output),
         }
     }

@@ -1,7 +1,8 @@
-//! `candor verify` on each kind of file: genuine, as people save it, and altered.
+//! `candor verify` and `candor-audit verify` on each kind of file: genuine, as people save it, and altered.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use candor_ledger::text::base64;
 use candor_ledger::tree::empty_root;
@@ -25,17 +26,17 @@ const FUZZ: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../jepsen-tests/fuzz
 const REPORTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../auditor/tests/reports");
 
 /// Asserts the exit status, and a part of the short or else the verbose output. JSON output must have
-/// the same status.
+/// the same status, and the auditor's own program the same verdict.
 #[track_caller]
 fn expect(dir: &Path, arguments: &str, status: i32, part: &str) {
-    let run = |format| {
-        let mut command = candor(dir);
-        command.args(["verify", format]);
+    let run_with = |mut command: Command, format| {
+        command.current_dir(dir).args(["verify", format]);
         if !arguments.contains("--trust") {
             command.args(["--trust", "policy"]);
         }
         command.args(arguments.split(' ')).output().unwrap()
     };
+    let run = |format| run_with(candor(dir), format);
     let text = run("--output=text");
     let json = run("--output=json");
     let mut printed = output_text(&text);
@@ -53,6 +54,22 @@ fn expect(dir: &Path, arguments: &str, status: i32, part: &str) {
     assert!(printed.contains(part), "{arguments}: {printed}");
     let report: Value = serde_json::from_slice(&json.stdout).unwrap();
     assert_eq!(report["exit_code"], status, "{arguments}: {report}");
+
+    let audited = run_with(Command::new(auditor_program()), "--output=json");
+    if output_text(&audited).contains("a backup, which only the program `candor` reads") {
+        assert_eq!(audited.status.code(), Some(3), "{arguments}");
+        return;
+    }
+    assert_eq!(audited.status.code(), Some(status), "{arguments}");
+    let verdict: Value = serde_json::from_slice(&audited.stdout).unwrap();
+    assert_eq!(verdict, report, "{arguments}");
+}
+
+/// Returns the path of `candor-audit`, which a build of the workspace puts beside `candor`.
+fn auditor_program() -> PathBuf {
+    let program = Path::new(env!("CARGO_BIN_EXE_candor")).with_file_name("candor-audit");
+    assert!(program.exists(), "run `cargo build --workspace` first");
+    program
 }
 
 /// Writes an edited copy of a file as `copy`.
@@ -193,6 +210,8 @@ fn requests_and_policies_are_never_ignored(dir: &Path) {
         4,
         "other-subject",
     );
+    expect(dir, "evidence --subject loan-17", 0, "PROVED");
+    expect(dir, "evidence --subject loan-18", 4, "other-subject");
     expect(dir, "page --tenant rival", 4, "other-tenant");
     expect(dir, "later-feed --require complete", 4, "not-complete");
     expect(dir, "checkpoint --subject decision:loan-17", 3, "--subject");
@@ -232,6 +251,8 @@ fn stored_answers_reports_heads_and_tokens_verify_only_under_their_keys() {
     let answer = "seeds/index_evidence/decision --trust seeds/policy/checked --decision";
     expect(dir, &format!("{answer} loan-17"), 0, "exactly 2 entries");
     expect(dir, &format!("{answer} loan-18"), 4, "a complete answer");
+    let bare = answer.replace("--decision", "--subject loan-17");
+    expect(dir, &bare, 0, "exactly 2 entries");
     expect(
         dir,
         "reports/person.html --trust reports/policy",

@@ -7,18 +7,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
 use candor_client::{AuditTrail, Client, Error, ErrorCode, RangeItem};
-use candor_ledger::anchoring::HEADS_MAX;
 use candor_ledger::entry::{Entry, Model, Subject};
 use candor_ledger::expiry::{self, ExpiryRecord};
 use candor_ledger::export::hidden_line;
-use candor_ledger::head::Head;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::Name;
 use candor_ledger::policy::Policy;
 use candor_ledger::rules::roles;
 use candor_ledger::rules::settings;
 use candor_ledger::tree::leaf_hash;
-use candor_ledger::verify::clock::is_well_before;
 use candor_records::findings::UNVERSIONED;
 use candor_report::case_file::CaseTally;
 use candor_report::{Bundle, Completeness, ENTRIES_MAX, Expired, ModelName, Outline, Scope, Span};
@@ -340,7 +337,7 @@ impl Assembler<'_> {
         let checkpoint = &basis.checkpoint;
         let first = *entries.first().unwrap_or(&basis.last);
         let included = first..=*entries.last().unwrap_or(&basis.last);
-        let mut options = anchor_options();
+        let mut options = anchor_options().for_dates(bundle.dates(self.tally));
         let changes = client.membership_changes(checkpoint).await?;
 
         // A checker may need time to replay. A plain witness answers the first request or is down.
@@ -356,7 +353,7 @@ impl Assembler<'_> {
         }
 
         let request = client.outside_proofs(checkpoint, &changes, included.clone(), &options);
-        let mut proofs = match request.await {
+        let proofs = match request.await {
             Err(error @ Error::NotWitnessed { .. }) => {
                 tracing::warn!("the report will not be proved complete: {error}");
                 options.wait = None;
@@ -367,24 +364,6 @@ impl Assembler<'_> {
             proofs => proofs?,
         };
 
-        // A file has room for only so many heads, so they are spread over its entries.
-        let room = HEADS_MAX.saturating_sub(proofs.heads.len()).max(1);
-        let step = entries.len().div_ceil(room).max(1);
-        let mut spread = Vec::new();
-        for seq in entries.iter().step_by(step) {
-            // The head over the last entry is early enough for this one, and for all after it.
-            if proofs.heads.is_empty()
-                || !is_well_before(client.entry(*seq).await?.entry.time, checkpoint.sealed())
-            {
-                break;
-            }
-            spread.push(*seq);
-        }
-
-        let tree = Head::of(checkpoint.checkpoint());
-        client
-            .add_earliest_heads(&mut proofs, &tree, &spread)
-            .await?;
         bundle.outside = proofs.render();
 
         let changes = changes

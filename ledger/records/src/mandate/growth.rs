@@ -24,7 +24,7 @@ use crate::case::Case;
 use crate::copies::CopyFinder;
 use crate::repeats::{is_early, is_repeatable, is_same_decision};
 use crate::retraction::is_retraction;
-use crate::review::{Review, ReviewAction};
+use crate::review::{self, Review, ReviewAction};
 use crate::schema::{RecordKind, field};
 use crate::trials::{self, has_erasable_action, outcome_action};
 use crate::view::Record;
@@ -89,7 +89,9 @@ impl GrowingCase {
                 .decision
                 .is_some_and(|decision| decision.entry.seq > seq)
         };
-        if case.entries().any(needs_whole_case) || case.reviews().iter().any(precedes_decision) {
+        // `Case::reviews` would pair a review with a later repeat of its decision.
+        let reviews = review::collect(case.effective_records(), &case.refiled());
+        if case.entries().any(needs_whole_case) || reviews.iter().any(precedes_decision) {
             return None;
         }
 

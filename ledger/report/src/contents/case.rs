@@ -12,6 +12,7 @@ use candor_records::transcript::{
 
 use super::counts::ContentCounts;
 use crate::bundle::{Content, Packed, StatedTexts, StatedTurn};
+use crate::subject::session_of;
 
 /// The contents of a case, as a page shows them.
 #[derive(Default)]
@@ -23,12 +24,18 @@ pub(crate) struct CaseContents {
     pub(super) left_out: BTreeMap<Seq, BTreeSet<String>>,
     /// The entry that erased each content, by its record and role.
     pub(super) erased: BTreeMap<(Seq, String), Seq>,
+    /// The IDs of the sessions that its calls provably have.
+    pub(crate) sessions: BTreeSet<String>,
     counts: ContentCounts,
 }
 
 impl CaseContents {
     pub(crate) fn new(entries: &[&Entry], proved: &Contents, stated: StatedTexts) -> Self {
-        let mut case = Self::default();
+        let sessions = entries.iter().filter_map(|entry| session_of(entry, proved));
+        let mut case = Self {
+            sessions: sessions.collect(),
+            ..Self::default()
+        };
         let dependencies = Dependencies::new(entries.iter().copied());
         let erasures = dependencies.erasures();
         let mut left_out = Vec::new();

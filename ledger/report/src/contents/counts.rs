@@ -26,7 +26,7 @@ impl ContentCounts {
     /// Returns the sentence for a verdict's answer, unless the records have no contents.
     pub(crate) fn describe(self, is_issued: bool) -> Option<String> {
         let unproved = if is_issued {
-            "stated by the issuer"
+            "stated by the operator"
         } else {
             "shown but NOT proved"
         };

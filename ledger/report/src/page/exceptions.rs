@@ -145,7 +145,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
         vec![cell(&remark.title), cell(&remark.text), cell(&response)]
     });
     let columns = ["Model", "Result", "What was done"];
-    write_table(page, "Fairness and drift", page.stated(), &columns, rows);
+    write_table(page, "Fairness and drift", &page.stated(), &columns, rows);
 
     let columns = ["Case", "Retraction", "Violations in the retracted records"];
     let rows = retracted.iter().map(|case| retraction_row(case));

@@ -81,8 +81,13 @@ pub(super) fn write_issuer(page: &mut Html, selection: &Selection<'_>) {
         .zone
         .as_ref()
         .map_or("UTC", |zone| zone.name.as_str());
+    let issued_by = if page.revision >= Revision::V6 {
+        "Issued by the operator of the log:"
+    } else {
+        "Issued by"
+    };
     let parts = [
-        ("Issued by", issuer.organisation.as_deref()),
+        (issued_by, issuer.organisation.as_deref()),
         ("Prepared by", issuer.author.as_deref()),
         ("Contact:", issuer.contact.as_deref()),
         ("Time zone of the dates:", Some(zone)),
@@ -511,7 +516,10 @@ pub(super) fn write_how_to_check(page: &mut Html, selection: &Selection<'_>) {
         "neither the records nor these pages were changed. It does not mean that all was well, or \
          that every case is here"
     };
-    let source = if is_current {
+    let source = if page.revision >= Revision::V6 {
+        " The verifier is one file of each release of Candor, which is open source, and runs offline. \
+         The operator can supply both; a copy of your own is safer."
+    } else if is_current {
         " The verifier is one file of each release of Candor, which is open source, and runs offline. \
          The sender can supply both; a copy of your own is safer."
     } else {
@@ -525,7 +533,13 @@ pub(super) fn write_how_to_check(page: &mut Html, selection: &Selection<'_>) {
     } else {
         "Open <code>candor-verify.html</code> in a browser and drop both files on it, or run:"
     };
-    let statements = if page.has_receipt {
+    let stated = format!(
+        "Parts marked &quot;Stated by {}&quot; are unchanged too, but rest on the operator's word.",
+        Text(&page.operator)
+    );
+    let statements = if page.has_receipt && page.revision >= Revision::V6 {
+        &stated
+    } else if page.has_receipt {
         "Parts marked &quot;Stated by the issuer&quot; are unchanged too, but rest on the issuer's word."
     } else if bundle.revision() >= Revision::V5 {
         "This file has no receipt, so that command refuses it: ask for a new report. Without \

@@ -55,7 +55,10 @@ pub(super) fn in_report(selection: &Selection<'_>) -> Vec<String> {
 /// Marks a sentence that the entries do not prove.
 pub(super) fn as_stated(bundle: &Bundle, text: &str) -> String {
     match bundle.issued {
-        Some(_) => format!("{text} (Stated by the issuer.)"),
+        Some(_) => format!(
+            "{text} (Stated by {}.)",
+            bundle.operator().trim_end_matches('.')
+        ),
         None => format!("{text} (Not verified.)"),
     }
 }

@@ -10,9 +10,6 @@ use candor_records::view::Revision;
 /// Marks a part that anybody could have written.
 pub(super) const NOT_VERIFIED: &str = "<b class=\"badge\">Not verified</b>";
 
-/// Marks a part that rests on the issuer's word, in a report whose receipt covers it.
-const STATED: &str = "<b class=\"badge\">Stated by the issuer</b>";
-
 /// A page that is being written.
 #[derive(Default)]
 pub(super) struct Html {
@@ -22,6 +19,8 @@ pub(super) struct Html {
     /// Whether contents are exempt from that, and can be saved if they are not text.
     pub(super) has_full_contents: bool,
     pub(super) has_receipt: bool,
+    /// The words for the party on whose word the stated parts rest.
+    pub(super) operator: String,
     pub(super) revision: Revision,
 }
 
@@ -34,11 +33,11 @@ pub(super) struct Badge(pub(super) Rating);
 
 impl Html {
     /// Returns the mark of a part that the entries do not prove.
-    pub(super) fn stated(&self) -> &'static str {
+    pub(super) fn stated(&self) -> String {
         if self.has_receipt {
-            STATED
+            format!("<b class=\"badge\">Stated by {}</b>", Text(&self.operator))
         } else {
-            NOT_VERIFIED
+            NOT_VERIFIED.to_owned()
         }
     }
 

@@ -39,6 +39,7 @@ pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
         .any(|case| case.contents.transcript.is_some());
     let mut page = start_page(&title(bundle), bundle.revision(), has_transcripts);
     page.has_receipt = bundle.issued.is_some();
+    page.operator = bundle.operator();
     if bundle.revision() >= Revision::V5 && !page.has_receipt {
         let notice = "This report has no receipt from the log. Anybody could have changed its title, \
              and the parts marked \"Not verified\".";

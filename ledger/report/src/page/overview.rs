@@ -3,6 +3,7 @@
 //!
 //! No mandate or failure is left out to save room, so a troubled period can take a second sheet.
 
+use candor_ledger::entry::Entry;
 use candor_records::mandate::Rating;
 use candor_records::view::Revision;
 
@@ -13,6 +14,7 @@ use super::html::{Html, Text};
 use super::words::{NAME_CHARS_MAX, day, number, truncate};
 use super::{decisions, gaps, headline, incidents, mandates, timelines, totals};
 use crate::cases::Selection;
+use crate::issuer::DEFAULT_ACTOR;
 
 /// The most bars of a chart of models.
 const BARS_MAX: usize = 4;
@@ -113,14 +115,27 @@ fn write_own_case(page: &mut Html, selection: &Selection<'_>) {
 /// Says who the report is from, and under whose name the ledger has recorded it.
 pub(super) fn write_origin(page: &mut Html, selection: &Selection<'_>) {
     front::write_issuer(page, selection);
-    if let Some(entry) = selection.bundle.issue_entry() {
+    let Some(entry) = selection.bundle.issue_entry() else {
+        return;
+    };
+
+    let describe = |entry: &Entry| {
         let when = day(selection.local(entry.time));
-        let text = format!(
-            "The log recorded this report on {when}, under the name {}.",
-            entry.actor
-        );
-        page.text("p", &text);
-    }
+        if page.revision >= Revision::V6 && entry.actor == DEFAULT_ACTOR {
+            format!("on {when}")
+        } else {
+            format!("on {when}, under the name {}", entry.actor)
+        }
+    };
+    let text = match selection.bundle.first_issue_entry() {
+        Some(first) => format!(
+            "The log recorded this report {}. Its proofs were renewed {}.",
+            describe(&first),
+            describe(&entry)
+        ),
+        None => format!("The log recorded this report {}.", describe(&entry)),
+    };
+    page.text("p", &text);
 }
 
 fn write_figures(page: &mut Html, selection: &Selection<'_>) {

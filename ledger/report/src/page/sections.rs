@@ -4,6 +4,7 @@
 use std::fmt;
 
 use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_ledger::verify::caveat::Caveat;
 use candor_records::mandate::{Answer, Question, Rating, ReviewState};
 use candor_records::schema::{Json, field};
 use candor_records::timeline::{Capture, capture, seconds};
@@ -13,7 +14,6 @@ use super::exceptions::note_further_cases;
 use super::html::{Badge, Html, Text, cell};
 use crate::bundle::{Bundle, Completeness, Gap, Table};
 use crate::cases::{Case, Selection};
-use crate::caveats;
 use crate::figures::Counts;
 use crate::scope::Scope;
 
@@ -43,10 +43,6 @@ pub(crate) fn limits(selection: &Selection<'_>) -> Vec<String> {
     let Bundle {
         scope, unverified, ..
     } = selection.bundle;
-    let later = format!(
-        "anything that was recorded after {}, under another name or tenant, or not at all",
-        seconds(selection.as_of)
-    );
     let proves_contents = selection.bundle.revision() >= Revision::V4;
     let has_receipt = selection.bundle.issued.is_some();
     let has_stated_sections = !unverified.tables.is_empty()
@@ -57,53 +53,46 @@ pub(crate) fn limits(selection: &Selection<'_>) -> Vec<String> {
 
     // Each limit follows the condition under which it applies.
     let limits = [
-        (true, later.as_str()),
         (
             true,
-            "that a decision occurred when its record says: the ledger proves when it was \
-             recorded, and a period goes by the earlier of the two times",
+            Caveat::RecordedLater.with(&[&seconds(selection.as_of)]),
         ),
+        (true, Caveat::StatedTimes.into()),
         (
             !is_layout_1(selection) && count_captured(selection, Capture::Observed) > 0,
-            "that a gateway observed a call: the ledger proves only which actor says so",
+            Caveat::ObservedCalls.into(),
         ),
-        (
-            scope.person.is_some(),
-            "that a case has no further records, such as reviews, that do not name the person",
-        ),
+        (scope.person.is_some(), Caveat::UnnamedRecords.into()),
         (
             !scope.is_period() && !selection.models().is_empty(),
-            "that a model has no later events than those shown, such as a newer approval or a \
-             withdrawal: the proof would disclose other cases, so only a report on a period has it",
+            Caveat::LaterModelEvents.into(),
         ),
         (
             !proves_contents
                 && (!unverified.contents.is_empty() || !unverified.transcripts.is_empty()),
-            "the contents, such as prompts and explanations, which the console decrypted",
+            Caveat::DecryptedContents.into(),
         ),
-        (has_receipt, caveats::STATEMENTS_TRUE),
+        (
+            has_receipt,
+            Caveat::StatementsTrue.with(&[&selection.bundle.operator()]),
+        ),
         (
             !has_receipt && proves_contents && selection.content_counts().unproved > 0,
-            caveats::UNPROVED_TEXTS,
+            Caveat::UnprovedTexts.into(),
         ),
         (
             !has_receipt && has_stated_sections,
-            "the sections marked \"Not verified\", which the console computed with its queries",
+            Caveat::ComputedSections.into(),
         ),
-        (
-            selection.totals.is_some(),
-            "that no event outside this report belongs in it: the console sorted those into other \
-             scopes and near matches",
-        ),
+        (selection.totals.is_some(), Caveat::OtherEvents.into()),
         (
             !unverified.attachments.is_empty(),
-            "the evidence files that single cases link to: verify each by itself",
+            Caveat::LinkedEvidence.into(),
         ),
     ];
     limits
         .into_iter()
-        .filter(|(applies, _)| *applies)
-        .map(|(_, limit)| limit.to_owned())
+        .filter_map(|(applies, limit)| applies.then_some(limit))
         .collect()
 }
 

@@ -167,12 +167,17 @@ pub(super) fn write_conversation(
     let mut blocks = transcript.turns.iter().flat_map(|turn| &turn.blocks);
     if blocks.any(|block| block.is_unproved) {
         let mark = if page.has_receipt {
-            "Stated by the issuer"
+            format!("Stated by {}", page.operator)
         } else {
-            "Not verified"
+            "Not verified".to_owned()
+        };
+        let party = if revision >= Revision::V6 {
+            "operator"
+        } else {
+            "sender"
         };
         let notice = format!(
-            "The parts marked \"{mark}\" are the sender's word. Their proof needs \
+            "The parts marked \"{mark}\" are the {party}'s word. Their proof needs \
              the whole stored request or response, which can have a system prompt or another \
              person's words."
         );

@@ -132,11 +132,11 @@ impl<'v> TranscriptView<'v> {
                 let previews: Vec<_> = blocks.iter().map(|block| preview(&block.part)).collect();
                 let mut heading = first.heading();
                 if first.is_unproved {
-                    heading.push_str(if page.has_receipt {
-                        " (stated by the issuer)"
+                    heading = if page.has_receipt {
+                        format!("{heading} (stated by {})", page.operator)
                     } else {
-                        " (not verified)"
-                    });
+                        format!("{heading} (not verified)")
+                    };
                 }
                 return write_folded(page, &heading, &previews.join(", "), write_parts);
             }

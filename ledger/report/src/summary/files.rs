@@ -20,6 +20,7 @@ use super::verdict::{Basis, Summary};
 use crate::caveats::{self, OWN_REPLAY};
 use crate::ending::{Ending, count_missing};
 use crate::entries::own_entries;
+use crate::issuer::DEFAULT_ACTOR;
 use crate::page;
 use crate::strays::EventTotals;
 use crate::verdict::{OUTDATED_COUNTS_SEPARATOR, Verification};
@@ -254,7 +255,7 @@ fn report_question(verified: &Verification, stated: &StatedQuestion) -> String {
     let scope = verified.nameless_scope.as_ref().unwrap_or(&report.subject);
     let about = stated.describe(&escaped(scope).to_string(), &report.tenant);
     let quality = match verified.unproved_list {
-        Some(caveats::SENDERS_LIST) => "genuine extract of a",
+        Some(caveats::UNPROVED_LIST) => "genuine extract of a",
         Some(_) if verified.partial_cases > 0 => "genuine extract of a",
         Some(_) => "genuine",
         None => "genuine and complete",
@@ -273,11 +274,7 @@ fn report_question(verified: &Verification, stated: &StatedQuestion) -> String {
 
 fn answer_on_report(verified: &Verification) -> String {
     let mut lead = match &verified.issued {
-        Some(entry) => format!(
-            "Yes, unchanged since {} issued it at {}",
-            quoted(&entry.actor),
-            seconds(entry.time)
-        ),
+        Some(entry) => format!("Yes, unchanged since {}", describe_issue(verified, entry)),
         None => "Yes, as to its records".to_owned(),
     };
     if verified.ends_early {
@@ -300,6 +297,27 @@ fn answer_on_report(verified: &Verification) -> String {
     };
     let so_far = if verified.ends_early { " so far" } else { "" };
     format!("{lead}. {count}{so_far}")
+}
+
+/// Says who had the ledger record the report, and when.
+fn describe_issue(verified: &Verification, issued: &Entry) -> String {
+    let operator = match &verified.organisation {
+        Some(name) => format!("the operator, {},", quoted(name)),
+        None => "the operator".to_owned(),
+    };
+    let when = |entry: &Entry| match entry.actor.as_str() {
+        DEFAULT_ACTOR => format!("at {}", seconds(entry.time)),
+        actor => format!("at {} as {}", seconds(entry.time), quoted(actor)),
+    };
+
+    match &verified.first_issued {
+        Some(first) => format!(
+            "{operator} renewed it {}, from the report issued {}",
+            when(issued),
+            when(first)
+        ),
+        None => format!("{operator} issued it {}", when(issued)),
+    }
 }
 
 fn answer_on_cases(verified: &Verification) -> String {

@@ -7,7 +7,6 @@
 mod age;
 mod files;
 mod layout;
-mod limits;
 mod question;
 #[cfg(test)]
 mod tests;

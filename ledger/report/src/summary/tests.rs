@@ -2,6 +2,7 @@
 
 use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::time::Micros;
+use candor_ledger::verify::caveat::Caveat;
 use candor_ledger::verify::{Fault, Finding, NOT_AUDITED, Outcome};
 
 use super::layout::brief;
@@ -48,7 +49,7 @@ fn any_number_of_remarks_fits_and_each_is_shown_or_counted() {
 #[test]
 fn an_unknown_caveat_keeps_its_words_and_an_unknown_limit_comes_first() {
     let mut summary = summary(&[], &[NOT_AUDITED.into(), "the rules changed".into()]);
-    summary.limit("the evidence files that single cases link to: verify each");
+    summary.limit(Caveat::LinkedEvidence.text());
     summary.limit("something new");
     assert_eq!(
         lines(&summary)[4..],

@@ -5,14 +5,13 @@ use std::cmp::Reverse;
 use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
+use candor_ledger::verify::caveat::{Caveat, Weight};
 use candor_ledger::verify::clock::interval;
 use candor_ledger::verify::{Finding, NoteReport, Outcome, Report, quoted};
 
 use super::age::Age;
 use super::layout::{ITEM_CHARS_MAX, brief, cut, pack};
-use super::limits::{Weight, shorten};
 use super::vouching;
-use crate::caveats::NO_RECEIPT;
 use crate::contents::ShownContents;
 use crate::ending::Ending;
 
@@ -73,6 +72,8 @@ pub struct Summary {
     pub covers: Option<String>,
     /// Those who vouch for the answer.
     pub vouched: String,
+    /// The same, without the time at which they saw the records.
+    parties: String,
     /// How recent the answer is.
     pub age: Age,
     /// The reasons of a failure, the gravest first.
@@ -142,12 +143,13 @@ impl Summary {
                 _ => "None that you can rely on",
             },
             halves: None,
-            lacks_receipt: basis.caveats.iter().any(|caveat| caveat == NO_RECEIPT),
+            lacks_receipt: false,
             endings: Vec::new(),
             ending: None,
             contents: ShownContents::default(),
             covers: None,
             vouched: vouching::describe(basis.outside),
+            parties: vouching::parties(basis.outside),
             age,
             causes: causes(basis.findings),
             warnings: warnings(&basis),
@@ -178,7 +180,7 @@ impl Summary {
         });
 
         // Each case has its own checkpoint, which witnesses may not have seen yet.
-        if other.vouched != self.vouched {
+        if other.parties != self.parties {
             self.warnings.push(format!(
                 "{} is vouched for by {}",
                 quoted(subject),
@@ -265,7 +267,7 @@ impl Summary {
     #[doc(hidden)]
     pub fn leading_line(&self) -> Option<Line> {
         self.lacks_receipt
-            .then(|| ("no receipt", NO_RECEIPT.to_owned()))
+            .then(|| ("no receipt", Caveat::NoReceipt.into()))
     }
 
     /// Says whether a report's cases kept the rules, which a genuine file need not show.
@@ -353,6 +355,16 @@ impl Summary {
 
     fn remarks(&self) -> Vec<String> {
         [self.other_warnings(), self.notes.clone()].concat()
+    }
+}
+
+/// Returns the weight and the short form of a caveat, or `None` if a summary needs neither. An
+/// unknown sentence keeps its wording, and comes first, so it is never lost among the routine ones.
+fn shorten(sentence: &str) -> Option<(Weight, String)> {
+    match Caveat::of(sentence) {
+        Some(caveat) if caveat.weight() == Weight::Redundant => None,
+        Some(caveat) => Some((caveat.weight(), caveat.short_form().to_owned())),
+        None => Some((Weight::Unusual, sentence.to_owned())),
     }
 }
 

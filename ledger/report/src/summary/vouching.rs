@@ -1,14 +1,24 @@
 //! The parties that stand behind a verdict.
 
-use candor_ledger::anchoring::{Attested, OutsideReport};
+use candor_ledger::anchoring::{Attested, CLOCK_TOLERANCE_MS, OutsideReport};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::policy::Caveat;
+use candor_ledger::verify::clock::interval;
+use candor_records::timeline::seconds;
 
 use super::layout::join_first;
 
-/// Names those who vouch, and how far each of them does.
+/// Names those who vouch, and says when they saw the records.
 pub(super) fn describe(outside: &OutsideReport) -> String {
+    match when(outside) {
+        Some(when) => format!("{}; {when}", parties(outside)),
+        None => parties(outside),
+    }
+}
+
+/// Names those who vouch, and how far each of them does.
+pub(super) fn parties(outside: &OutsideReport) -> String {
     let extent = |size: TreeSize| {
         if size < outside.needed {
             format!(", but only before entry {size}")
@@ -39,14 +49,33 @@ pub(super) fn describe(outside: &OutsideReport) -> String {
         }
     }
 
-    match (others.is_empty(), outside.witnessed) {
-        (true, _) => "no outsider: the operator alone could have made this ledger".to_owned(),
-        (false, None) => format!(
-            "the operator, without enough witnesses; {}",
-            others.join("; ")
-        ),
-        (false, Some(_)) => format!("the operator; {}", others.join("; ")),
+    if others.is_empty() {
+        return "no outsider: the operator alone could have made this ledger".to_owned();
     }
+
+    let others = others.join("; ");
+    if outside.witnessed.is_none() && !outside.witnesses.is_empty() {
+        format!("the operator, without enough witnesses; {others}")
+    } else {
+        format!("the operator; {others}")
+    }
+}
+
+/// Says by when outsiders had seen the records, and how long after their dates.
+fn when(outside: &OutsideReport) -> Option<String> {
+    let seen = outside.records_seen?;
+    let records = match seen.before {
+        Some(seq) => format!("the records before entry {seq}"),
+        None => "the records".to_owned(),
+    };
+    let delay = match &outside.clock_gap {
+        Some(gap) => format!("up to {} after its date", interval(gap.dated, gap.seen)),
+        None => format!("within {} min of its date", CLOCK_TOLERANCE_MS / 60_000),
+    };
+    let by = seconds(seen.by);
+    Some(format!(
+        "an outsider had seen {records} by {by}, each {delay}"
+    ))
 }
 
 /// Rewords a reason of a checkpoint's verdict, or returns `None` to leave it out.

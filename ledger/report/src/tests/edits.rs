@@ -229,6 +229,12 @@ fn no_verdict_on_edited_evidence_or_its_timeline_gives_the_changed_value() {
         StatedTexts::default(),
     );
     let verdict = check(&file, Some(&page.render(&file).unwrap()));
-    assert_eq!(lines(&verdict)[0].0, "no receipt");
+    assert_eq!(lines(&verdict)[0].0, "question");
+    assert!(
+        verdict
+            .limits()
+            .concat()
+            .contains("anybody could have changed")
+    );
     assert_states_nothing_forged(&verdict, &honest);
 }

@@ -10,6 +10,8 @@ pub const TENANT: &str = "_anchor";
 pub const HEAD: &str = "candor.head";
 /// The kind of a record that holds a checkpoint with its RFC 3161 token.
 pub const TIMESTAMP: &str = "candor.timestamp";
+/// The role of the stamped checkpoint among the contents of such a record.
+pub const STAMPED_ROLE: &str = "checkpoint";
 /// The kind of a record that holds the root of an index run.
 pub const INDEX: &str = "candor.index";
 

@@ -298,7 +298,7 @@ fn unreadable_or_malformed_input_exits_3() {
         (&["verify", "missing", "--trust", "policy"][..], "missing: "),
         (
             &["verify", "garbage", "--trust", "policy"],
-            "garbage: invalid JSON",
+            "garbage: this is no file that Candor can verify",
         ),
         (
             &["verify", "evidence.json", "--trust", "garbage"],

@@ -19,6 +19,7 @@ use super::authority::AuthorityClient;
 use super::config::{self, Config};
 use super::http::Http;
 use super::metrics::Metrics;
+use super::pause::Pause;
 use super::task::refuse_drill;
 use super::witness::{Refusal, WitnessClient};
 use super::{create_head_key, heads, policy};
@@ -77,6 +78,7 @@ pub async fn add_party(
     refuse_drill(&client, &checkpoint).await?;
 
     let http = Http::new(config.timeout)?;
+    let pause = Pause::new(RETRY_INTERVAL);
     match &party.kind {
         PartyKind::Witness { wait, .. } => {
             let heads = config.heads.as_ref().context("the witness has no table")?;
@@ -87,7 +89,7 @@ pub async fn add_party(
             let witness = party
                 .witness_in(&config)
                 .context("the witness has no table")?;
-            let witness = WitnessClient::new(witness.clone(), http);
+            let witness = WitnessClient::new(witness.clone(), http, pause);
             try_witness(witness, &heads.key, &client, &checkpoint, *wait, tell).await?;
         }
         PartyKind::Authority { certificate } => {
@@ -98,7 +100,7 @@ pub async fn add_party(
             let copy = std::mem::replace(&mut authority.certificate, certificate.clone());
             let metrics = Metrics::register(&mut Registry::default());
             let note = checkpoint.note().encode();
-            AuthorityClient::new(&authority, &http, &metrics)?
+            AuthorityClient::new(&authority, &http, pause, &metrics)?
                 .stamp(note.as_bytes(), checkpoint.sealed())
                 .await?;
             file::replace(&copy, fs::read(certificate)?)?;

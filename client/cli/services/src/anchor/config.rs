@@ -81,6 +81,8 @@ pub(super) struct Witness {
 pub(super) struct Timestamps {
     #[serde(default = "seconds::<3_600>", deserialize_with = "interval")]
     pub(super) interval: Duration,
+    #[serde(default = "default_enabled")]
+    pub(super) on_export: bool,
     #[serde(default, rename = "authority")]
     pub(super) authorities: Vec<Authority>,
 }

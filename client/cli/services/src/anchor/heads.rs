@@ -19,6 +19,8 @@ use super::backup::Backup;
 use super::config;
 use super::http::Http;
 use super::metrics::Metrics;
+use super::pause::Pause;
+use super::task::retry_interval;
 use super::task::{Task, join_problems, refuse_drill, time_remaining};
 use super::witness::{Refusal, WitnessClient};
 use crate::clock::require_past;
@@ -79,8 +81,9 @@ impl HeadsTask {
             .witnesses
             .iter()
             .map(|witness| {
+                let pause = Pause::new(retry_interval(config.interval));
                 (
-                    WitnessClient::new(witness.clone(), http.clone()),
+                    WitnessClient::new(witness.clone(), http.clone(), pause),
                     TreeSize(0),
                 )
             })

@@ -23,6 +23,7 @@ mod indexing;
 mod listener;
 mod metrics;
 mod parties;
+mod pause;
 mod policy;
 mod service;
 mod task;

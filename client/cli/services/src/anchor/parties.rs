@@ -23,7 +23,8 @@ use super::daily::DailyTask;
 use super::heads::HeadsTask;
 use super::http::Http;
 use super::metrics::Metrics;
-use super::task::{self, RETRY_INTERVAL, Task as _, join_problems};
+use super::pause::Pause;
+use super::task::{self, RETRY_INTERVAL, Task as _, join_problems, retry_interval};
 use super::timestamps::TimestampsTask;
 
 const FILE_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -48,6 +49,7 @@ pub(super) struct Parties {
 struct Tasks {
     timestamps: Option<Arc<Mutex<TimestampsTask>>>,
     heads: Option<Arc<Mutex<HeadsTask>>>,
+    stamps_on_export: bool,
 }
 
 impl Parties {
@@ -69,21 +71,21 @@ impl Parties {
             ..
         } = self;
         let http = Http::new(config.timeout)?;
-        let authorities = config
-            .timestamps
-            .iter()
-            .flat_map(|timestamps| &timestamps.authorities)
-            .map(|authority| AuthorityClient::new(authority, &http, metrics))
-            .collect::<anyhow::Result<Vec<_>>>()?;
-
+        let mut authorities = Vec::new();
         let mut tasks = Tasks::default();
         let mut timers = Vec::new();
         if let Some(timestamps) = &config.timestamps {
+            let interval = retry_interval(timestamps.interval);
+            for authority in &timestamps.authorities {
+                let pause = Pause::new(interval);
+                authorities.push(AuthorityClient::new(authority, &http, pause, metrics)?);
+            }
+
             let task =
                 TimestampsTask::new(client.clone(), authorities.clone(), timestamps.interval);
             let task = tasks.timestamps.insert(Arc::new(Mutex::new(task)));
-            let interval = timestamps.interval.min(RETRY_INTERVAL);
             timers.push(task::run(Arc::clone(task), interval, once, metrics.clone()));
+            tasks.stamps_on_export = timestamps.on_export;
         }
         if let Some(heads) = &config.heads {
             let task = HeadsTask::new(
@@ -148,9 +150,12 @@ impl Parties {
     }
 
     async fn serve_requests(&self) -> Infallible {
-        let tasks = locked(&self.tasks).clone();
+        let mut tasks = locked(&self.tasks).clone();
         if tasks.heads.is_none() && tasks.timestamps.is_none() {
             return pending().await;
+        }
+        if !tasks.stamps_on_export {
+            tasks.timestamps = None;
         }
 
         let mut finished = TreeSize(0);

@@ -16,6 +16,11 @@ use crate::clock::{now, require_past};
 /// The longest pause after a failure.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_mins(1);
 
+/// Returns the pause after a failure of a task with this interval.
+pub(super) fn retry_interval(interval: Duration) -> Duration {
+    interval.min(RETRY_INTERVAL)
+}
+
 pub(super) trait Task: Send + 'static {
     /// Its name in logs and metrics.
     const NAME: &str;
@@ -65,7 +70,7 @@ pub(super) fn run<T: Task>(
             match outcome {
                 _ if once => return outcome.is_ok(),
                 Ok(()) => tokio::time::sleep(interval).await,
-                Err(_) => tokio::time::sleep(interval.min(RETRY_INTERVAL)).await,
+                Err(_) => tokio::time::sleep(retry_interval(interval)).await,
             }
         }
     };

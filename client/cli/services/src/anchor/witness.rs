@@ -12,12 +12,10 @@ use tokio::time::Instant;
 
 use super::config;
 use super::http::{Http, Response};
+use super::pause::Pause;
 
 /// The first request learns the witness's size, and another process may change it once more.
 const ATTEMPTS_MAX: usize = 3;
-const RETRY_AFTER_MAX: Duration = Duration::from_hours(1);
-/// The pause after a 429 that states none.
-const RATE_LIMIT_PAUSE: Duration = Duration::from_mins(1);
 /// A witness that is still busy after this long is stuck.
 const BUSY_MAX: Duration = Duration::from_mins(10);
 
@@ -86,7 +84,7 @@ pub(super) struct WitnessClient {
     http: Http,
     /// The size that it is believed to hold.
     cosigned_size: TreeSize,
-    paused_until: Option<Instant>,
+    pause: Pause,
     /// Set from its first busy response until its next cosignature.
     busy: Option<BusyPeriod>,
 }
@@ -99,7 +97,7 @@ struct BusyPeriod {
 }
 
 impl WitnessClient {
-    pub(super) fn new(config: config::Witness, http: Http) -> Self {
+    pub(super) fn new(config: config::Witness, http: Http, pause: Pause) -> Self {
         let mut url = config.url.clone();
         let prefix = config.url.path().trim_end_matches('/');
         let prefix = prefix.trim_end_matches("/add-checkpoint");
@@ -109,17 +107,15 @@ impl WitnessClient {
             url,
             http,
             cosigned_size: TreeSize(0),
-            paused_until: None,
+            pause,
             busy: None,
         }
     }
 
-    /// Returns its refusal if it asked not to be called yet.
+    /// Returns a refusal if it must not be called yet.
     pub(super) fn refusal_while_paused(&self) -> Option<Refusal> {
-        let is_paused = self
-            .paused_until
-            .is_some_and(|until| Instant::now() < until);
-        is_paused.then(|| self.busy_refusal("it asked for a pause".to_owned()))
+        let reason = self.pause.reason()?;
+        Some(self.busy_refusal(reason))
     }
 
     /// Records a response that asks for a later retry.
@@ -179,9 +175,13 @@ impl WitnessClient {
                 .http
                 .post(&self.url, "text/plain", request_body(old, &path, head))
                 .await
+                .inspect_err(|error| self.pause.after_error(error))
                 .map_err(Refusal::Unreachable)?;
             if response.status != reqwest::StatusCode::CONFLICT {
-                let cosignature = self.handle_response(head, &response)?;
+                let outcome = self.handle_response(head, &response);
+                let cosignature = outcome.inspect_err(|refusal| {
+                    self.pause.after_response(&response, refusal.to_string());
+                })?;
                 self.cosigned_size = size;
                 self.busy = None;
                 return Ok(cosignature);
@@ -205,7 +205,7 @@ impl WitnessClient {
         Err(self.record_busy("its size keeps changing".to_owned()))
     }
 
-    /// Returns the cosignature in any response but a 409. A busy response also starts a pause.
+    /// Returns the cosignature in any response but a 409.
     fn handle_response(
         &mut self,
         head: &Note,
@@ -234,15 +234,7 @@ impl WitnessClient {
             503 if response.body.starts_with(WITNESS_STUCK_PREFIX.as_bytes()) => {
                 Err(Refusal::Stuck(detail))
             }
-            status @ (429 | 503) => {
-                let pause = match response.retry_after {
-                    Some(pause) => pause,
-                    None if status == 429 => RATE_LIMIT_PAUSE,
-                    None => Duration::ZERO,
-                };
-                self.paused_until = Some(Instant::now() + pause.min(RETRY_AFTER_MAX));
-                Err(self.record_busy(detail))
-            }
+            429 | 503 => Err(self.record_busy(detail)),
             _ => Err(Refusal::Invalid(detail)),
         }
     }
@@ -348,14 +340,15 @@ mod tests {
                 key: key(2).verifier_key().clone(),
                 checker: false,
             };
-            let mut witness = WitnessClient::new(config, Http::new(timeout).unwrap());
+            let mut witness =
+                WitnessClient::new(config, Http::new(timeout).unwrap(), Pause::new(BUSY_MAX));
             let outcome = witness
                 .submit(&head, size, |_| async { Ok(vec![hash]) })
                 .await;
             let label = outcome.as_ref().map_or_else(Refusal::label, |_| "cosigned");
             assert_eq!(label, expected, "{status}: {outcome:?}");
 
-            let is_paused = expected == "busy" && status != 409;
+            let is_paused = expected != "cosigned" && status != 409;
             assert_eq!(witness.refusal_while_paused().is_some(), is_paused);
             if outcome.is_ok() {
                 let expected = ["old 0".to_owned(), format!("old 4\n{hash}")];
@@ -380,7 +373,11 @@ mod tests {
             key: key.verifier_key().clone(),
             checker: false,
         };
-        let mut witness = WitnessClient::new(config, Http::new(Duration::from_mins(1)).unwrap());
+        let mut witness = WitnessClient::new(
+            config,
+            Http::new(Duration::from_mins(1)).unwrap(),
+            Pause::new(BUSY_MAX),
+        );
         for expected in ["busy", "stuck", "cosigned", "busy"] {
             let outcome = witness.submit(&head, size, |_| async { Ok(vec![]) }).await;
             let label = outcome.as_ref().map_or_else(Refusal::label, |_| "cosigned");

@@ -23,7 +23,7 @@ pub use crate::audit::evidence::{
 };
 #[doc(hidden)]
 pub use report::Observations;
-pub use report::{Attested, ClockGap, OutsideReport};
+pub use report::{Attested, ClockGap, OutsideReport, RecordsSeen};
 pub use silence::Silence;
 #[doc(hidden)]
 pub use silence::Silences;

@@ -46,6 +46,16 @@ impl ClockGap {
     }
 }
 
+/// The time by which outsiders had seen the records of a verdict. Reads do not count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecordsSeen {
+    /// The time, by the outsiders' clocks.
+    pub by: Micros,
+    /// The first entry for which that does not hold, because no outsider has seen it.
+    pub before: Option<Seq>,
+}
+
 /// The outside evidence behind a verdict.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -67,10 +77,12 @@ pub struct OutsideReport {
     pub known: Vec<Attested>,
     /// The earliest time at which the needed entries, or else as many as possible, provably existed.
     pub no_later_than: Option<Attested>,
+    /// Like `no_later_than`, for the records alone.
+    pub records_seen: Option<RecordsSeen>,
     /// The latest time at which enough witnesses knew no newer ledger. Unlike the ledger's own times,
     /// the operator cannot move it forward alone.
     pub confirmed: Option<Attested>,
-    /// The longest gap above [`super::CLOCK_TOLERANCE_MS`] among the entries of the verdict.
+    /// The longest gap above [`super::CLOCK_TOLERANCE_MS`] among the records of the verdict.
     pub clock_gap: Option<ClockGap>,
     /// Doubts about the ledger's clock that the evidence does not settle.
     pub clock_warnings: Vec<String>,
@@ -119,6 +131,14 @@ impl Observations {
             size,
             time: Some(timestamp.time),
         });
+    }
+
+    /// Removes a time stamp that was added, so that memory does not grow with the ledger.
+    pub fn remove_timestamp(&mut self, size: TreeSize, timestamp: &VerifiedTimestamp) {
+        let is_same = |stamp: &Attested| stamp.size == size && stamp.time == Some(timestamp.time);
+        if let Some(at) = self.timestamps.iter().rposition(is_same) {
+            self.timestamps.remove(at);
+        }
     }
 
     /// Adds a root of the auditor's own that covers `size` entries.

@@ -7,13 +7,11 @@
 use super::name::{By, Name};
 use super::person::{ExpectedPerson, NameVariant};
 use super::register::ProvedRegister;
+use crate::audit::verify::caveat::Caveat;
 use crate::audit::verify::{Fault, Finding, quoted};
 
 /// The most keys that a summary spells out.
 const LISTED_MAX: usize = 12;
-
-const KEYS_NOT_SHOWN: &str =
-    "the file does not show the tenant's keys, so entries made with another key are not covered";
 
 pub(super) const UNKNOWN_PSEUDONYM: &str = "the person may also have a keyed pseudonym, and nothing shows \
      which it is: supply the tenant key, or that pseudonym from a source that you trust";
@@ -219,9 +217,7 @@ impl Coverage {
                 let problem = format!("your key {id} is not the one that the tenant registered");
                 self.refuse("key-missing", &problem);
             } else if lacking.len() <= excused {
-                let caveat =
-                    format!("nothing shows that your pseudonym is the person's under key {id}");
-                self.caveats.push(caveat);
+                self.caveats.push(Caveat::KeyNotChecked.with(&[id]));
                 continue;
             } else {
                 let problem = format!(
@@ -250,11 +246,11 @@ impl Coverage {
             self.refuse("key-not-covered", &problem);
         } else if keys > 0 {
             let caveat = if is_name {
-                "no key was checked, so nothing shows that these are one person's pseudonyms under all keys"
+                Caveat::NoKeyChecked
             } else {
-                "a keyed pseudonym covers one key and one spelling, and the person may have others"
+                Caveat::OtherPseudonyms
             };
-            self.caveats.push(caveat.to_owned());
+            self.caveats.push(caveat.into());
         }
     }
 
@@ -267,11 +263,8 @@ impl Coverage {
                 (Some(_), Ok(_)) => "as a JSON number",
                 (Some(_), Err(_)) => continue,
             };
-            self.caveats.push(format!(
-                "entries with a name in place of a pseudonym, which nodes of 0.1.0 accepted over \
-                 gRPC, are not covered if it is {} {form}",
-                quoted(&spelling.text)
-            ));
+            let name = quoted(&spelling.text);
+            self.caveats.push(Caveat::ClearNames.with(&[&name, &form]));
         }
     }
 
@@ -282,19 +275,15 @@ impl Coverage {
                      tenant's register: ask for a file from Candor 0.2.0 or later";
                 self.refuse("register-not-shown", problem);
             }
-            return self.caveats.insert(0, KEYS_NOT_SHOWN.to_owned());
+            return self.caveats.insert(0, Caveat::KeysNotShown.into());
         };
 
         if !proved.register.is_strict() {
-            let caveat = "the tenant is not strict, so its clients may record a person under a key that is not registered";
-            self.caveats.insert(0, caveat.to_owned());
+            self.caveats.insert(0, Caveat::TenantNotStrict.into());
         }
 
         if let count @ 1.. = proved.without_key {
-            let caveat = format!(
-                "entries with a keyed person that name no registered key: {count}; those that \
-                 were made with another key are not covered"
-            );
+            let caveat = Caveat::EntriesWithoutKey.with(&[&count]);
             self.caveats.insert(0, caveat);
         }
     }

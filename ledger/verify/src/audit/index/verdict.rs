@@ -9,11 +9,12 @@ use super::person::ExpectedPerson;
 use super::register::ProvedRegister;
 use super::run::shows_rules_4;
 use crate::audit::anchoring::{AuditOptions, OutsideReport};
-use crate::audit::verify::clock::{Dated, check_dates};
+use crate::audit::verify::caveat::Caveat;
+use crate::audit::verify::clock::{EntryDate, check_entry_dates};
 use crate::audit::verify::known_trees::for_outcome;
 use crate::audit::verify::{
-    CheckpointVerdict, Fault, Finding, Judgement, NOT_AUDITED, NoteReport, Outcome, Report, Tests,
-    Verdict, mismatches, quoted, verify_checkpoint,
+    CheckpointVerdict, Fault, Finding, Judgement, NoteReport, Outcome, Report, Tests, Verdict,
+    mismatches, quoted, verify_checkpoint,
 };
 use crate::entry::Entry;
 use crate::entry::expiry::{self, Totals};
@@ -163,7 +164,7 @@ pub fn verify_index_evidence(
     };
     let selection = Selection::new(file, expected, listing.as_ref(), register.as_ref());
     let outside = (&mut signed.outside, policy);
-    check_dates(outside, &signed.note, dates(file), &mut findings);
+    check_entry_dates(outside, &signed.note, file.dates(), &mut findings);
     findings.extend_from_slice(&expected.replay_findings);
 
     let until = listing.as_ref().and_then(|listing| listing.until);
@@ -223,14 +224,17 @@ pub fn verify_index_evidence(
     }
 }
 
-/// Returns the dates of the tenant's entries in the file, except for its register and its expiries.
-fn dates(file: &IndexEvidence) -> impl Iterator<Item = Dated> {
-    file.entries
-        .iter()
-        .filter_map(|entry| Entry::parse(entry.line.as_bytes()).ok())
-        .filter(|entry| entry.tenant == file.tenant && !is_register(entry))
-        .filter(|entry| !expiry::is_subject(&entry.subject))
-        .map(|entry| (entry.seq, entry.time))
+impl IndexEvidence {
+    /// Returns the dates of the tenant's entries, except for its register and its expiries.
+    #[doc(hidden)]
+    pub fn dates(&self) -> impl Iterator<Item = EntryDate> {
+        self.entries
+            .iter()
+            .filter_map(|entry| Entry::parse(entry.line.as_bytes()).ok())
+            .filter(|entry| entry.tenant == self.tenant && !is_register(entry))
+            .filter(|entry| !expiry::is_subject(&entry.subject))
+            .map(|entry| EntryDate::from(&entry))
+    }
 }
 
 /// The part of a file that answers the auditor's request.
@@ -527,29 +531,24 @@ fn caveats(file: &IndexEvidence, selection: &Selection, expected: &ExpectedIndex
     let is_keyless = file.names.iter().any(Name::is_wildcard);
 
     let mut caveats = selection.caveats.clone();
-    let mut add = |caveat: &str| caveats.push(caveat.to_owned());
-    add(
-        "`all` means all that was recorded under this name in this range: not what went unrecorded, was recorded under another name or tenant, or came later",
-    );
+    caveats.push(Caveat::OnlyThisName.into());
     if !expected.has_name() {
-        add("the file chose the name, and nothing compared it with the one that you meant");
+        caveats.push(Caveat::FileChose.with(&[&"name"]));
     }
     if expected.tenant.is_none() {
-        add("the file chose the tenant, and nothing compared it with the one that you meant");
+        caveats.push(Caveat::FileChose.with(&[&"tenant"]));
     }
 
     if has(By::Fingerprint) {
-        add(
-            "records that state the fingerprint in upper case, as clients of 0.1.0 could, are not covered",
-        );
+        caveats.push(Caveat::UpperCaseFingerprints.into());
     }
     if has(By::KeyedPerson) && !has(By::Person) {
-        add("entries made without the tenant key are not covered");
+        caveats.push(Caveat::UnkeyedEntries.into());
     }
     if has(By::Person) && !has(By::KeyedPerson) && !is_keyless && !has_register {
-        add("entries made with a tenant key are not covered");
+        caveats.push(Caveat::KeyedEntries.into());
     }
 
-    add(NOT_AUDITED);
+    caveats.push(Caveat::NotAudited.into());
     caveats
 }

@@ -7,10 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::entries::{CheckedEntry, EntryVerdict, is_about_the_log};
 use super::notes::CheckedNote;
-use super::{
-    ClaimReport, Fault, Finding, Judgement, NOT_AUDITED, Tests, Verdict, is_inclusion, quoted,
-};
+use super::{ClaimReport, Fault, Finding, Judgement, Tests, Verdict, is_inclusion, quoted};
 use crate::audit::evidence::{Claim, Evidence};
+use crate::audit::verify::caveat::Caveat;
 use crate::entry::Body;
 use crate::format::digest::sha3_256;
 use crate::format::ids::Seq;
@@ -101,13 +100,9 @@ impl<'a> ClaimChecker<'a> {
     /// Returns the assumptions and limits of the verdicts.
     pub(super) fn caveats(&self) -> Vec<String> {
         let mut caveats = vec![
-            "each inclusion proof relies on SHA-256 alone; a full replay of the ledger also \
-                 relies on SHA3-256"
-                .to_owned(),
-            NOT_AUDITED.to_owned(),
-            "this check does not prove that an output was correct, that the caller reported \
-                 its model truthfully, or that the named actor made the request"
-                .to_owned(),
+            Caveat::HashesOfEvidence.into(),
+            Caveat::NotAudited.into(),
+            Caveat::TruthOfEvidence.into(),
         ];
 
         let sizes: BTreeSet<_> = self

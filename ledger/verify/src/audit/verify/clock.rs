@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Fault, Finding, NoteReport};
 use crate::audit::anchoring::{
-    Attested, CLOCK_TOLERANCE_MS, ClockGap, Observations, OutsideReport,
+    Attested, CLOCK_TOLERANCE_MS, ClockGap, Observations, OutsideReport, RecordsSeen,
 };
 use crate::entry::{Body, Entry, reserved};
 use crate::format::escape::escaped;
@@ -26,6 +26,44 @@ use crate::trust::policy::{Policy, VerifiedHead, WitnessCosignature};
 
 /// An entry's position, and its time by the ledger's clock.
 pub type Dated = (Seq, Micros);
+
+/// An entry's date, and whether the entry is one whose age matters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EntryDate {
+    /// Its position and time.
+    pub dated: Dated,
+    /// Whether it records an event. Reads, the access trail, seals and stored proofs do not.
+    pub is_record: bool,
+}
+
+impl From<&Entry> for EntryDate {
+    fn from(entry: &Entry) -> Self {
+        let is_routine = matches!(
+            entry.body,
+            Body::Seal(_) | Body::RecordRead(_) | Body::ReadAsOf(_)
+        );
+        Self {
+            dated: (entry.seq, entry.time),
+            is_record: !is_routine && entry.tenant != CLUSTER_TENANT && !is_housekeeping(entry),
+        }
+    }
+}
+
+/// The tenant under which nodes record access to the ledger.
+pub const CLUSTER_TENANT: &str = "_cluster";
+
+/// Whether an entry is only a by-product of sealing, witnessing or auditing. Such entries always
+/// follow the newest head, so witnesses need not cover them.
+pub fn is_housekeeping(entry: &Entry) -> bool {
+    match &entry.body {
+        Body::Seal(_) => true,
+        Body::RecordAdd(add) if entry.tenant == CLUSTER_TENANT => {
+            let event = add.record.get("event");
+            event.and_then(|event| event.as_str()) == Some("ledger_read")
+        }
+        _ => reserved::kind_of(entry).is_some(),
+    }
+}
 
 /// The comparison of a ledger's times with outside ones, in progress. Its size is constant.
 #[derive(Clone, Debug, Default)]
@@ -41,6 +79,10 @@ pub struct ClockCheck {
     stored: BTreeMap<String, Micros>,
     /// The entries below this size are covered by the same statements as an older, measured one.
     measured: TreeSize,
+    /// The time by which outsiders had seen all measured entries that they have seen.
+    seen_by: Option<Micros>,
+    /// The first measured entry of a file that no outsider has seen.
+    unseen: Option<Seq>,
 }
 
 impl ClockCheck {
@@ -60,10 +102,32 @@ impl ClockCheck {
             .filter(|size| size.covers(seq))
             .min()
             .unwrap_or(TreeSize(u64::MAX));
-        self.measure(policy, seen, dated);
+        if !self.measure(policy, seen, dated) {
+            self.unseen.get_or_insert(seq);
+        }
         if self.absent.is_none() {
             self.absent = absence_warning(seen, dated);
         }
+    }
+
+    /// Like [`Self::push`]. A file has no early proofs for what is no record, so that is not measured.
+    pub fn push_entry(&mut self, policy: &Policy, seen: &Observations, entry: EntryDate) {
+        if entry.is_record {
+            self.push(policy, seen, entry.dated);
+        } else {
+            self.compare(policy, seen, entry.dated);
+        }
+    }
+
+    /// Takes the seal of a file's checkpoint, last. It stands for the records if there are none.
+    pub fn push_seal(&mut self, policy: &Policy, seen: &Observations, dated: Dated) {
+        let is_record = self.measured == TreeSize(0);
+        self.push_entry(policy, seen, EntryDate { dated, is_record });
+    }
+
+    /// Notes the first entry that nobody outside has seen, at the end of a replay.
+    pub fn set_unseen(&mut self, seq: Option<Seq>) {
+        self.unseen = seq;
     }
 
     /// Looks for statements that cover an entry before its date.
@@ -103,6 +167,7 @@ impl ClockCheck {
             return false;
         };
 
+        self.seen_by = self.seen_by.max(Some(seen));
         let gap = ClockGap {
             seq,
             dated,
@@ -151,6 +216,10 @@ impl ClockCheck {
     pub fn finish(self, outside: &mut OutsideReport) -> Vec<Finding> {
         let findings: Vec<_> = self.ahead.into_iter().chain(self.behind).collect();
         outside.clock_gap = self.gap;
+        outside.records_seen = self.seen_by.map(|by| RecordsSeen {
+            by,
+            before: self.unseen,
+        });
         if findings.is_empty() {
             outside.clock_warnings = self.dissent.into_iter().chain(self.absent).collect();
         }
@@ -175,12 +244,26 @@ impl ClockCheck {
     }
 }
 
-/// Compares the dates of a file's entries, in ascending order, and of its checkpoint with its
-/// outside evidence. The dates of a tampered file are not the ledger's, so they are not compared.
+/// Like [`check_entry_dates`], for entries that are all records.
 pub fn check_dates(
-    (outside, policy): (&mut OutsideReport, &Policy),
+    outside: (&mut OutsideReport, &Policy),
     checkpoint: &NoteReport,
     entries: impl IntoIterator<Item = Dated>,
+    findings: &mut Vec<Finding>,
+) {
+    let entries = entries.into_iter().map(|dated| EntryDate {
+        dated,
+        is_record: true,
+    });
+    check_entry_dates(outside, checkpoint, entries, findings);
+}
+
+/// Compares the dates of a file's entries, in ascending order, and of its checkpoint with its
+/// outside evidence. The dates of a tampered file are not the ledger's, so they are not compared.
+pub fn check_entry_dates(
+    (outside, policy): (&mut OutsideReport, &Policy),
+    checkpoint: &NoteReport,
+    entries: impl IntoIterator<Item = EntryDate>,
     findings: &mut Vec<Finding>,
 ) {
     if checkpoint.signatures.is_empty()
@@ -192,9 +275,13 @@ pub fn check_dates(
     }
 
     let mut check = ClockCheck::default();
+    for entry in entries {
+        check.push_entry(policy, &outside.seen, entry);
+    }
+
     let seal = checkpoint.size.and_then(TreeSize::last);
-    for dated in entries.into_iter().chain(seal.zip(checkpoint.sealed)) {
-        check.push(policy, &outside.seen, dated);
+    if let Some(dated) = seal.zip(checkpoint.sealed) {
+        check.push_seal(policy, &outside.seen, dated);
     }
     add_new(findings, check.finish(outside));
 }

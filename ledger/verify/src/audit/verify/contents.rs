@@ -12,6 +12,7 @@ use crate::audit::contents::output::{self, OUTPUT_ROLE};
 use crate::audit::contents::packing::{Form, KEY_ROLE};
 use crate::audit::contents::piece::Piece;
 use crate::audit::evidence::disclosed::DisclosedRecord;
+use crate::audit::verify::caveat::Caveat;
 use crate::entry::tenant::{COMMITMENT_FIELD, ENCRYPTED_MEDIA_TYPE, has_own_key};
 use crate::entry::{Body, Entry, Subject, Write};
 use crate::format::digest::sha3_256;
@@ -37,8 +38,7 @@ const BINDING_MEDIA_TYPES: [&str; 7] = [
 ];
 
 /// The caveat for contents of any other media type.
-pub const UNBOUND_CAVEAT: &str = "a content has an unusual media type, so its writer, but nobody \
-     afterwards, could at great cost have prepared a second key that gives other bytes";
+pub const UNBOUND_CAVEAT: &str = Caveat::UnboundKey.text();
 
 /// Contents that match their entries.
 #[derive(Clone, Debug, Default)]

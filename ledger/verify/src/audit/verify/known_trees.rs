@@ -71,7 +71,7 @@ impl<'p> History<'p> {
             history.link(&format!("outside.links[{at}]"), &tree, &link.path);
         }
         for (at, head) in proofs.heads.iter().enumerate() {
-            history.check_head(&format!("outside.heads[{at}]"), head);
+            history.check_head(at, head);
         }
         for (at, timestamp) in proofs.timestamps.iter().enumerate() {
             history.check_timestamp(&format!("outside.timestamps[{at}]"), timestamp, options);
@@ -217,13 +217,15 @@ impl<'p> History<'p> {
         true
     }
 
-    fn check_head(&mut self, place: &str, linked: &LinkedHead) {
+    fn check_head(&mut self, at: usize, linked: &LinkedHead) {
+        let place = &format!("outside.heads[{at}]");
         match read_head(place, linked.note.as_bytes(), self.policy) {
             Err(finding) => self.findings.push(*finding),
             Ok(verified) if verified.cosignatures.is_empty() => {
                 // Without witnesses in the policy, the verdict's first line says it all.
                 if !self.policy.witnesses().is_empty() {
-                    self.caveats.push(not_cosigned(place));
+                    self.caveats
+                        .push(super::caveat::Caveat::HeadOfOtherWitness.with(&[&at]));
                 }
             }
             Ok(verified) => {

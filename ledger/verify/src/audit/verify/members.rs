@@ -12,6 +12,7 @@ use crate::audit::evidence::{Evidence, EvidenceEntry};
 use crate::audit::follower::{FollowError, PolicyFollower};
 use crate::audit::proof::TlogProof;
 use crate::audit::receipt::Receipt;
+use crate::audit::verify::caveat::Caveat;
 use crate::entry::{Body, Entry};
 use crate::trust::note::Note;
 use crate::trust::policy::Policy;
@@ -144,8 +145,7 @@ const OTHER_MEMBERS: &str = "its signers are not the policy's current members: t
      signed membership changes, or listed in it as former members";
 
 /// The caveat for a policy that was extended to new keys.
-pub const ROTATED: &str = "the log's keys were rotated: your policy was extended to the new keys through \
-     entries signed by keys that it trusts";
+pub const ROTATED: &str = Caveat::Rotated.text();
 
 /// Whether the note at this position is in the file only for the receipts of changes.
 pub(super) fn proves_only_changes(evidence: &Evidence, note: usize) -> bool {

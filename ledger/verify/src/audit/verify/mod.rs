@@ -24,6 +24,8 @@ use crate::trust::policy::Policy;
 
 #[doc(hidden)]
 pub mod algorithms;
+#[doc(hidden)]
+pub mod caveat;
 mod checkpoint;
 mod claims;
 #[doc(hidden)]
@@ -145,8 +147,8 @@ fn verify(
 
     let at = evidence.notes.iter().position(|note| note == newest);
     if let Some(newest) = at.and_then(|at| notes.get(at)) {
-        let dates = own.iter().map(|entry| (entry.seq, entry.time));
-        clock::check_dates((&mut outside, policy), &newest.report, dates, &mut findings);
+        let dates = own.iter().copied().map(clock::EntryDate::from);
+        clock::check_entry_dates((&mut outside, policy), &newest.report, dates, &mut findings);
     }
 
     let checker = claims::ClaimChecker::new(evidence, &notes, &entries, &findings, matches_request);
@@ -296,8 +298,7 @@ pub(crate) fn mismatches<const N: usize>(
 
 /// The caveat about the signature implementations that every report includes.
 #[doc(hidden)]
-pub const NOT_AUDITED: &str =
-    "neither implementation of the post-quantum signatures has had a third-party audit";
+pub const NOT_AUDITED: &str = caveat::Caveat::NotAudited.text();
 
 /// Escapes and truncates untrusted text, and wraps it in backticks for use in a message.
 #[doc(hidden)]

@@ -5,9 +5,10 @@ use super::{Bound, ExpectedExport, ExportCheck, ExportReport, GENESIS_FILE, gene
 use crate::audit::anchoring::OutsideReport;
 use crate::audit::export::{CHECKPOINT_FILE, Export};
 use crate::audit::receipt::Receipt;
+use crate::audit::verify::caveat::Caveat;
 use crate::audit::verify::known_trees::for_outcome;
 use crate::audit::verify::{
-    Fault, Finding, Judgement, NOT_AUDITED, Outcome, Tests, Verdict, clock, mismatches, quoted,
+    Fault, Finding, Judgement, Outcome, Tests, Verdict, clock, mismatches, quoted,
 };
 use crate::entry::Body;
 use crate::format::ids::{Seq, TreeSize};
@@ -112,7 +113,7 @@ impl ExportCheck<'_> {
             if let Some(signed) = &checkpoint.checkpoint
                 && let Some(seal) = signed.size.last()
             {
-                clock.push(self.policy, &outside.seen, (seal, signed.sealed));
+                clock.push_seal(self.policy, &outside.seen, (seal, signed.sealed));
             }
             clock::add_new(&mut self.findings, clock.finish(&mut outside));
         }
@@ -340,21 +341,14 @@ impl ExportCheck<'_> {
 
     fn caveats(&self) -> Vec<String> {
         let mut caveats = vec![
-            "an export relies on SHA-256 and the signatures; adjacent disclosed entries are \
-                 also linked by the SHA3-256 hash chain"
-                .to_owned(),
-            "the ledger's rules were not fully replayed: that requires every entry from the \
-                 first (`candor-audit ledger`)"
-                .to_owned(),
-            NOT_AUDITED.to_owned(),
-            "this check does not disclose the outputs, and does not prove that they were \
-                 correct, that callers reported their models truthfully, that the named actors \
-                 made the requests, or that every event was recorded"
-                .to_owned(),
+            Caveat::HashesOfExport.into(),
+            Caveat::RulesNotReplayed.into(),
+            Caveat::NotAudited.into(),
+            Caveat::TruthOfExport.into(),
         ];
 
         if self.pin_compared {
-            caveats.push("a root in this range was compared with your policy's pin".to_owned());
+            caveats.push(Caveat::PinCompared.into());
         }
         caveats.extend(self.caveats.iter().cloned());
         caveats

@@ -415,7 +415,8 @@ impl<'p> ExportCheck<'p> {
     fn check_date(&mut self, entry: &Entry) {
         let dated = (entry.seq, entry.time);
         if let Some(history) = self.audit.as_ref().and_then(|audit| audit.history.as_ref()) {
-            self.clock.push(self.policy, history.observations(), dated);
+            let seen = history.observations();
+            self.clock.push_entry(self.policy, seen, entry.into());
         }
         if let Some(stored) = stored_head(entry, self.policy) {
             self.clock.push_stored(self.policy, dated, &stored);
