@@ -218,7 +218,7 @@ mod tests {
     #[tokio::test]
     async fn merged_lists_keep_every_absent_value_and_are_due_with_the_oldest() {
         let folder = tempfile::tempdir().unwrap();
-        let policy = include_str!("../../../../../../ledger/report/reports/policy");
+        let policy = include_str!("../../../../../ledger/report/reports/policy");
         let options = Options {
             retention: Retention::DEFAULT,
             verify_every: None,

@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn a_declaration_counts_only_from_its_removal_on() {
-        let vectors = include_str!("../../../../../ledger/tests/vectors/expiry.json");
+        let vectors = include_str!("../../../../ledger/tests/vectors/expiry.json");
         let vectors: Value = serde_json::from_str(vectors).unwrap();
         let line = |name: &str| {
             let seq = usize::try_from(vectors[name].as_u64().unwrap()).unwrap();
