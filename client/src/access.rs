@@ -17,7 +17,6 @@ use tonic::{Request, Response, Status};
 use zeroize::Zeroizing;
 
 use crate::client::Client;
-use crate::config::ConfigError;
 use crate::error::Error;
 use crate::proof::unproven::Unproven;
 use crate::transport::endpoint::{NodeChannel, bearer};
@@ -155,17 +154,7 @@ impl Client {
     #[doc(hidden)]
     #[compiled_once]
     pub async fn adopt_token(&self, token: &str) -> Result<bool, Error> {
-        let header = Some(bearer(token)?);
-        if header == self.inner.endpoints.token() {
-            return Ok(false);
-        }
-
-        let caller = self.caller_as(Some(token)).await?;
-        if caller.is_some_and(|caller| caller.tenant != self.tenant()) {
-            return Err(ConfigError::setting("token", "belongs to another tenant").into());
-        }
-        self.inner.endpoints.set_token(header);
-        Ok(true)
+        self.inner.endpoints.adopt_token(token, self.tenant()).await
     }
 
     /// Returns the calls that need the right `admin`.

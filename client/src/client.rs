@@ -19,6 +19,7 @@ use crate::request::key_ring::KeyRing;
 use crate::request::privacy::TenantKey;
 use crate::transport::checkpoint_store::CheckpointStore;
 use crate::transport::endpoint::Endpoints;
+use crate::transport::followed::{Followed, FollowedConfig};
 use crate::transport::inner::{BACKUP_BEHIND, Inner};
 use crate::transport::outage::Outage;
 use crate::transport::penalty::{EndpointPenalty, Penalties};
@@ -71,6 +72,7 @@ pub struct ClientBuilder {
     retries_max: Option<u32>,
     environment: Option<Environment>,
     tls: Option<TlsFiles>,
+    pub(crate) followed: Option<(PathBuf, Followed)>,
 }
 
 impl Client {
@@ -134,9 +136,11 @@ impl Client {
     }
 
     fn from_config_in(path: &Path, environment: Environment) -> Result<Self, Error> {
-        let builder = ClientBuilder::from(Config::read(path)?)
+        let mut builder = ClientBuilder::from(Config::read(path)?)
             .environment(environment)
             .privacy_policy(crate::config::read_privacy_policy(path)?);
+        let absolute = std::path::absolute(path).ok();
+        builder.followed = absolute.map(|path| (path, Followed::EndpointsAndToken));
         match Connection::read(path)?.tls {
             Some(files) => builder.tls(files).build(),
             None => builder.build(),
@@ -388,8 +392,10 @@ impl ClientBuilder {
             .unwrap_or(key.is_some_and(|key| key.has_output_keys));
 
         let trust = TrustStore::open(policy, origin.clone(), self.checkpoint_file.as_deref());
+        let follow = |(path, followed)| FollowedConfig::new(path, followed, self.endpoints.clone());
         let inner = Inner {
             endpoints: Endpoints::new(&self.endpoints, self.token.as_deref(), env.clone())?,
+            config: self.followed.map(follow),
             budget: RetryBudget::new(self.retries_max.unwrap_or(RETRIES_MAX)),
             ids: RequestIdGenerator::default(),
             misbehaviour_dir: misbehaviour_dir.to_owned(),

@@ -142,7 +142,8 @@ struct ConfigFile {
     origin: Option<String>,
     /// The bearer token. Mutually exclusive with `token_file`.
     token: Option<String>,
-    /// A file with the bearer token. Without this key and `token`, `$CANDOR_TOKEN` is used.
+    /// A file with the bearer token. Without this key and `token`, `$CANDOR_TOKEN` is used. A
+    /// running client takes over a new token from it, as it does new `endpoints` from this file.
     token_file: Option<PathBuf>,
     /// A file with the tenant key, or with a key ring. With it, nodes see only pseudonyms and
     /// ciphertext of prompts and outputs, and the pseudonyms of people are keyed. On Unix, the file
@@ -487,7 +488,7 @@ fn check_secret_permissions(path: &Path) -> Result<(), ConfigError> {
     Ok(())
 }
 
-fn read_text(path: &Path) -> Result<String, ConfigError> {
+pub(crate) fn read_text(path: &Path) -> Result<String, ConfigError> {
     let unreadable = |problem| ConfigError::Unreadable {
         path: path.to_owned(),
         problem,

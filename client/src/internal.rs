@@ -1,19 +1,24 @@
 //! What only Candor's own programs need. Unstable.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
+use candor_proto::backup_state::BackupState;
 use candor_records::names;
 
 pub use crate::cache::outputs::{output_in, output_of, recipient_rows, recipients_of};
 pub use crate::cache::words::words_ids;
-use crate::client::Client;
+use crate::client::{Client, ClientBuilder};
+pub use crate::erase::reach::wait_for_backup;
 use crate::erase::request_targets;
 use crate::error::Error;
 pub use crate::join::{Joining, join_parsed, move_to_cases, typed_id_key};
+use crate::notices::Notices;
 use crate::record::person::Gap;
 use crate::response::trail::AuditTrail;
 use crate::scope::candidate::Candidate;
@@ -24,6 +29,8 @@ pub use crate::scope::policy::{Link, Rule, Verb};
 use crate::scope::start::Start;
 use crate::scope::walk::Walk;
 use crate::scope::{Scope, inventory_of};
+use crate::source::Source;
+pub use crate::transport::followed::Followed;
 
 /// The cases of an export or a report.
 pub struct ExportedCases {
@@ -255,6 +262,38 @@ pub async fn extend_holds(client: &Client, cases: &[String]) -> Result<Option<Se
     client
         .add_missing_holds(&client.missing_holds(&ids).await?)
         .await
+}
+
+/// Makes a client notice when its configuration file changes.
+#[must_use]
+pub fn following(mut builder: ClientBuilder, config: &Path, followed: Followed) -> ClientBuilder {
+    // The program may change its working directory later.
+    builder.followed = std::path::absolute(config)
+        .ok()
+        .map(|path| (path, followed));
+    builder
+}
+
+/// Returns why nothing may be destroyed on a schedule now, if a node doubts its clock.
+///
+/// # Errors
+/// See [`Error`].
+pub async fn clock_doubt(client: &Client) -> Result<Option<String>, Error> {
+    Ok(Notices::fetch(&client.inner).await?.clock_doubt)
+}
+
+/// Like [`Source::report_backup`], with the backup's state.
+///
+/// # Errors
+/// See there.
+pub async fn report_backup(
+    source: &Source,
+    created: Micros,
+    verified: Option<Micros>,
+    rehearsed: Option<Micros>,
+    state: &BackupState,
+) -> Result<(), Error> {
+    source.report(created, verified, rehearsed, state).await
 }
 
 fn id_of(case: &Subject) -> Option<String> {

@@ -99,6 +99,7 @@ pub mod internal;
 mod issue;
 mod join;
 mod local;
+mod notices;
 pub mod operator;
 #[doc(hidden)]
 pub mod owner;

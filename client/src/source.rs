@@ -11,6 +11,7 @@ use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
+use candor_proto::backup_state::BackupState;
 use candor_proto::{audit_v1 as wire, record_v1};
 use candor_runtime::Backoff;
 use tonic::{Response, Status};
@@ -220,12 +221,23 @@ impl Source {
     ///
     /// # Errors
     /// The last node's error if no node took the report. Nodes of 0.1.0 take none.
-    #[compiled_once]
     pub async fn report_backup(
         &self,
         created: Micros,
         verified: Option<Micros>,
         rehearsed: Option<Micros>,
+    ) -> Result<(), Error> {
+        let state = BackupState::default();
+        self.report(created, verified, rehearsed, &state).await
+    }
+
+    #[compiled_once]
+    pub(crate) async fn report(
+        &self,
+        created: Micros,
+        verified: Option<Micros>,
+        rehearsed: Option<Micros>,
+        state: &BackupState,
     ) -> Result<(), Error> {
         let timestamp = |time: Micros| candor_proto::timestamp(time.0);
         let report = wire::ReportBackupRequest {
@@ -236,16 +248,15 @@ impl Source {
         let send = async |node| {
             let channel = self.endpoints.channel(node, self.timeout);
             let mut backup = channel.backup();
-            let request = channel.request(report);
+            let mut request = channel.request(report);
+            state.write(request.metadata_mut());
             let response = channel.response(backup.report_backup(request)).await;
             response.map(drop)
         };
 
-        let mut outcome = send(0).await;
-        for node in 1..self.nodes() {
-            outcome = outcome.or(send(node).await);
-        }
-        outcome
+        // A node that is down must not keep the report from the others.
+        let outcomes = futures::future::join_all((0..self.nodes()).map(send)).await;
+        outcomes.into_iter().reduce(Result::or).unwrap_or(Ok(()))
     }
 
     async fn note(&self, size: u64, min_sealed_us: Option<u64>) -> Result<Bytes, Error> {

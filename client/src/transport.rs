@@ -8,6 +8,7 @@ pub(crate) mod change;
 pub(crate) mod checkpoint;
 pub(crate) mod checkpoint_store;
 pub(crate) mod endpoint;
+pub(crate) mod followed;
 mod genesis;
 pub(crate) mod inner;
 pub(crate) mod leader;

@@ -29,6 +29,28 @@ tests:
               summary: The cluster has no leader, so nothing can be recorded or looked up
               description: "Start the missing nodes, or repair their network: `candor cluster status` names them."
 
+  - name: any alarm that lasts is a warning, and a second writer is critical at once
+    interval: 1m
+    input_series:
+      - {series: 'candor_alarm{job="candor", instance="node-3", code="CLOCK_UNSURE"}', values: "1x20"}
+      - {series: 'candor_alarm{job="candor", instance="node-2", code="CATCHING_UP"}', values: "1x5 0x15"}
+      - {series: 'candor_alarm{job="candor", instance="node-1", code="SECOND_WRITER"}', values: "1x20"}
+    alert_rule_test:
+      - alertname: CandorAlarm
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: candor, instance: node-3, code: CLOCK_UNSURE}
+            exp_annotations:
+              summary: node-3 has the alarm CLOCK_UNSURE
+              description: "`candor cluster status` has its message. Look its code up in docs/operate/monitoring.md, Alarms."
+      - alertname: CandorSecondWriter
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: candor}
+            exp_annotations:
+              summary: Another cluster continues this ledger too
+              description: "Stop one of them: docs/operate/recovery.md, If the old cluster comes back."
+
   - name: a cluster of which no node answers has no leader either
     interval: 1m
     input_series:

@@ -23,6 +23,22 @@ groups:
           summary: "{{ $labels.instance }} is unreachable"
           description: "Start the node. If its data directory is lost, replace the node: docs/operate/members.md."
 
+      - alert: CandorAlarm
+        # Every alarm of a node, also one that no rule below knows. Those fire sooner, and say more.
+        expr: candor_alarm{code!="SECOND_WRITER"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has the alarm {{ $labels.code }}"
+          description: "`candor cluster status` has its message. Look its code up in docs/operate/monitoring.md, Alarms."
+
+      - alert: CandorSecondWriter
+        expr: max by (job, cluster, namespace) (candor_alarm{code="SECOND_WRITER"}) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: Another cluster continues this ledger too
+          description: "Stop one of them: docs/operate/recovery.md, If the old cluster comes back."
+
       - alert: CandorNotSealing
         expr: |
           max by (job, cluster, namespace) (candor_ledger_entries)

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use candor_proto::AlarmCode;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -17,6 +18,8 @@ type Total = Counter<u64, AtomicU64>;
 type GaugeByTenant = Family<[(&'static str, String); 1], Gauge>;
 /// A gauge for each actor of each tenant.
 type GaugeByActor = Family<[(&'static str, String); 2], Gauge>;
+/// A gauge for each alarm code.
+type GaugeByCode = Family<[(&'static str, &'static str); 1], Gauge>;
 /// A counter with `N` labels.
 type CounterBy<const N: usize> = Family<[(&'static str, &'static str); N], Counter>;
 
@@ -48,6 +51,8 @@ metrics! {
     operations: CounterBy<2>, "operations", "Operations decided, by operation and outcome";
     /// Labelled with the stable `code`. There is deliberately no `method` label.
     errors: CounterBy<1>, "errors", "Requests that failed, by error code";
+    /// Labelled with the stable `code`.
+    alarm: GaugeByCode, "alarm", "1 while this node has the alarm with this code, otherwise 0";
     entries: Gauge, "ledger_entries", "Entries applied on this node";
     sealed: Gauge, "ledger_sealed_entries", "Entries covered by the latest checkpoint";
     applied: Gauge, "raft_applied_index", "Index of the last Raft log entry applied on this node";
@@ -129,6 +134,9 @@ impl Metrics {
     fn init_series(&self) {
         for kind in DamageKind::ALL {
             drop(self.damages.get_or_create(&[("kind", kind.as_str())]));
+        }
+        for code in AlarmCode::ALL {
+            drop(self.alarm.get_or_create(&[("code", code.as_str())]));
         }
         for code in ErrorCode::ALL {
             drop(self.errors.get_or_create(&[("code", code.as_str())]));

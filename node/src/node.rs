@@ -8,7 +8,7 @@ use candor_proto::tls::{Tls, TlsError};
 use tokio::sync::{mpsc, watch};
 
 use crate::api::directory::LocalDirectory;
-use crate::api::grpc::{Api, Gateways, NewSubjects, SealWatch, TokenFiles};
+use crate::api::grpc::{Api, Gateways, NewSubjects, SealWatch, StartCheck, TokenFiles};
 use crate::api::rates::RateLimiter;
 use crate::api::serve::{Listeners, observe, serve, wait_for_stop};
 use crate::api::tokens::Tokens;
@@ -660,6 +660,8 @@ impl<E: Env> RunningNode<E> {
             trail: Trail::default(),
             token_files: TokenFiles::default(),
             seal_watch: SealWatch::default(),
+            start_check: StartCheck::load(env.disk()),
+            backup: parking_lot::Mutex::default(),
             gateways: Gateways::default(),
             rounds: watch::Sender::default(),
             readiness: self.readiness.clone(),

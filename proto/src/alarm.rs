@@ -30,7 +30,7 @@ alarm_codes! {
     ArchiveDamaged = "ARCHIVE_DAMAGED";
     /// The last access to the archive failed.
     ArchiveUnavailable = "ARCHIVE_UNAVAILABLE";
-    /// The node is fetching entries that it missed.
+    /// The node is fetching entries that it missed, or is far behind the others.
     CatchingUp = "CATCHING_UP";
     /// The node's certificate has expired.
     CertificateExpired = "CERTIFICATE_EXPIRED";
@@ -40,7 +40,7 @@ alarm_codes! {
     CertificateReloadFailed = "CERTIFICATE_RELOAD_FAILED";
     /// The clock made a large step that no operator has accepted.
     ClockStepped = "CLOCK_STEPPED";
-    /// No majority agrees with this leader's clock.
+    /// No majority agrees with this node's clock.
     ClockUnsure = "CLOCK_UNSURE";
     /// The node's cosigner key does not match the ledger.
     CosignerKeyMismatch = "COSIGNER_KEY_MISMATCH";
@@ -86,6 +86,10 @@ alarm_codes! {
     ValueDamaged = "VALUE_DAMAGED";
     /// Entries have waited for a checkpoint for much longer than they should.
     NotSealing = "NOT_SEALING";
+    /// A start found the clock far ahead of the ledger, and nobody has confirmed it.
+    ClockUnconfirmed = "CLOCK_UNCONFIRMED";
+    /// The backup shows that another cluster continues this ledger too.
+    SecondWriter = "SECOND_WRITER";
 }
 
 #[cfg(test)]

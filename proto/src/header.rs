@@ -44,6 +44,32 @@ pub const UNSEALED: &str = "candor-unsealed";
 #[doc(hidden)]
 pub const BACKUP_BEHIND: &str = "candor-backup-behind";
 
+/// Response header of a peer's `Clock`: the index of the last log entry that it has applied.
+#[doc(hidden)]
+pub const APPLIED_INDEX: &str = "candor-applied-index";
+
+/// Response header of `GetCaller`, in UTF-8: why nothing may be destroyed on a schedule now.
+#[doc(hidden)]
+pub const CLOCK_DOUBT: &str = "candor-clock-doubt-bin";
+
+/// Response header of `GetCaller`: the IDs of the members that do not respond, separated by commas.
+#[doc(hidden)]
+pub const SILENT_NODES: &str = "candor-silent-nodes";
+
+/// Request header of `ReportBackup`, and response header of `GetCaller`: the number of entries that
+/// the backup holds.
+#[doc(hidden)]
+pub const BACKED_UP: &str = "candor-backed-up";
+
+/// Beside [`BACKED_UP`], with any value: the backup copies new entries within seconds.
+#[doc(hidden)]
+pub const BACKUP_CONTINUOUS: &str = "candor-backup-continuous";
+
+/// Request header of `ReportBackup`, and response header of `GetCaller`, in UTF-8: which other branch
+/// of the backup continues the ledger too. It is empty if none does, and absent if that is unknown.
+#[doc(hidden)]
+pub const SECOND_WRITER: &str = "candor-second-writer-bin";
+
 /// Encodes the value of [`KNOWN_WRITES`].
 pub fn known_writes(seqs: impl Iterator<Item = u64>) -> Vec<u8> {
     seqs.flat_map(u64::to_be_bytes).collect()

@@ -30,6 +30,8 @@
 
 mod alarm;
 mod aliases;
+#[doc(hidden)]
+pub mod backup_state;
 #[cfg(feature = "tls")]
 pub mod coalesce;
 mod code;

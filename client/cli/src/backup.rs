@@ -37,15 +37,21 @@ Examples:
   candor backup create /backups/candor --config backup.toml
   candor backup create s3://backups/candor --config backup.toml --verify-every 7d --rehearse-every 30d")]
     Create(Box<CreateArgs>),
-    /// Choose the directory that continues the ledger, after a replaced one has come back.
+    /// Choose the directory or cluster that continues the ledger, after a replaced one has come back.
     ///
-    /// Every other directory of this ledger then records nothing. What was recorded or erased only there
-    /// is not carried over.
+    /// Every other directory of this ledger then records nothing, and another cluster raises an alarm
+    /// until you stop it. What was recorded or erased only there is not carried over.
     #[cfg(feature = "server")]
+    #[command(after_help = "\
+Examples:
+  candor backup choose ledger
+  candor backup choose s3://backups/candor --config backup.toml")]
     Choose {
-        /// Directory of the ledger.
+        /// Directory of the ledger; or the location of the backup, for the cluster of --config.
         #[arg(value_name = "DIR", default_value = owner::DEFAULT_DIRECTORY)]
         directory: PathBuf,
+        #[command(flatten)]
+        connection: Box<Connection>,
     },
     /// Create the recovery key of a ledger's directory. Its backup then holds its keys, encrypted.
     ///
@@ -211,7 +217,10 @@ pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode>
     match command {
         Command::Create(args) => block_on(Box::pin(create(args, output))),
         #[cfg(feature = "server")]
-        Command::Choose { directory } => choose(directory, output),
+        Command::Choose {
+            directory,
+            connection,
+        } => choose(directory, connection, output),
         #[cfg(feature = "server")]
         Command::Key { directory } => create_key(directory, output),
         Command::List { backup, branch } => block_on(list(backup, branch.as_deref(), output)),
@@ -410,6 +419,13 @@ async fn restore(args: &RestoreArgs, output: Output) -> anyhow::Result<ExitCode>
         recover.await.map_err(|error| error.context(advice))?;
     }
 
+    if !args.drill && output == Output::Table {
+        eprintln!(
+            "With its first change, this ledger succeeds the one that made the backup. For practice, \
+             use `--drill`."
+        );
+    }
+
     let backup = restored.backup;
     let folder = folder.display();
     let fields = json!({
@@ -492,7 +508,19 @@ fn create_key(directory: &std::path::Path, output: Output) -> anyhow::Result<Exi
 }
 
 #[cfg(feature = "server")]
-fn choose(directory: &std::path::Path, output: Output) -> anyhow::Result<ExitCode> {
+fn choose(
+    directory: &std::path::Path,
+    connection: &Connection,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
+    if !candor_client::LedgerDirectory::exists(directory) && connection.is_configured() {
+        return block_on(choose_cluster(
+            &directory.to_string_lossy(),
+            connection,
+            output,
+        ));
+    }
+
     let rivals = block_on(candor_local::serve::choose(
         directory,
         &std::env::current_exe()?,
@@ -506,6 +534,40 @@ fn choose(directory: &std::path::Path, output: Output) -> anyhow::Result<ExitCod
             lines.push(format!(
                 "This ends {rival}. Repeat here what was recorded or erased only there, and then \
                  delete its directory."
+            ));
+        }
+        lines.join("\n")
+    })
+}
+
+#[cfg(feature = "server")]
+async fn choose_cluster(
+    location: &str,
+    connection: &Connection,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
+    let root = Location::open(location, None, false)?;
+    anyhow::ensure!(
+        backup::status(
+            Branches::read(&root)
+                .await?
+                .last_written()
+                .location
+                .storage()
+        )
+        .await?
+        .is_some(),
+        "`{location}` is not a ledger's directory, and has no backup"
+    );
+    let tls = connection.tls.files(Some(&connection.file()?))?;
+    let rivals = backup::choose_cluster(&connection.settings()?, tls, &root).await?;
+
+    output.print(json!({ "ended": rivals }), || {
+        let mut lines = vec!["This cluster continues the ledger.".to_owned()];
+        for rival in &rivals {
+            lines.push(format!(
+                "This ends {rival}. Repeat here what was recorded or erased only there, and then \
+                 stop its nodes and delete their data."
             ));
         }
         lines.join("\n")

@@ -45,11 +45,13 @@ days = 0
 category = "trial"
 """
 
-SCHEDULE = """
+HALF_A_YEAR = """
 [[retention.rule]]
 name = "half-a-year"
 days = 183
+"""
 
+SCHEDULE = """
 [schedule]
 every_days = 1
 approver = "dpo"
@@ -76,7 +78,11 @@ class Life:
         self.ledger = self.folder / "ledger"
         self.bucket = self.start_minio() if in_bucket else None
         self.location = "s3://backups/candor" if in_bucket else "backups"
+        self.config = "ledger"
         self.cases = []
+
+    def open(self):
+        return candor.open(self.ledger)
 
     def start_minio(self):
         import boto3
@@ -172,7 +178,7 @@ class Life:
         return self.random.choice(free or self.cases[-1:])
 
     def record(self):
-        with candor.open(self.ledger) as client:
+        with self.open() as client:
             for category in ("loan", "trial"):
                 name = f"case-{self.random.getrandbits(64):016x}"
                 fields = {"model": "credit-risk", "category": category}
@@ -188,18 +194,18 @@ class Life:
 
     def erase(self):
         case = self.pick()
-        with candor.open(self.ledger) as client:
+        with self.open() as client:
             client.erase_decision(case.id, reason="request", approver="dpo")
         case.state = "erased"
 
     def hold(self):
         case = self.pick()
-        with candor.open(self.ledger) as client:
+        with self.open() as client:
             client.set_hold(case.id, approver="legal")
         case.is_held = True
 
     def expire(self):
-        self.run("retention expire --approver dpo --config ledger", program=CONSOLE)
+        self.run(f"retention expire --approver dpo --config {self.config}", program=CONSOLE)
         for case in self.cases:
             if not case.is_held and (case.category == "trial" or case.state == "erased"):
                 case.state = "expired"
@@ -308,7 +314,7 @@ class Life:
 
     def is_readable(self):
         try:
-            with candor.open(self.ledger) as client:
+            with self.open() as client:
                 for case in self.cases:
                     if case.state == "readable":
                         client.read(case.seq, "prompt")
@@ -393,7 +399,7 @@ class Life:
         # The doctor only looks, so the backup is as the step has left it, unless that was a kill.
         self.run(DOCTOR)
         self.check_backup()
-        with candor.open(self.ledger) as client:
+        with self.open() as client:
             self.check_cases(client)
         for policy in ("first.policy", "ledger/policy"):
             self.run(f"verify first.json --trust {policy}")
@@ -455,7 +461,7 @@ class Ageing(unittest.TestCase):
             log = life.folder / "processes.log"
             state = life.ledger / "data/console/retention-schedule.json"
             life.record()
-            (life.folder / "settings.toml").write_text(SCHEDULE)
+            (life.folder / "settings.toml").write_text(HALF_A_YEAR + SCHEDULE)
             life.run(
                 "settings set settings.toml --config ledger/administrator.toml", program=CONSOLE
             )

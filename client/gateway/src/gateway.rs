@@ -1,11 +1,12 @@
 //! The state that all calls share.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::http::request::Parts;
+use candor_client::internal::{Followed, following};
 use candor_client::{Caller, Client, ClientBuilder, ConfigError, Connection, Error, find_config};
 use candor_journal::JournalOptions;
 use candor_macros::compiled_once;
@@ -69,8 +70,6 @@ pub(crate) struct Gateway {
     pub(crate) routes: Vec<Arc<ActiveRoute>>,
     authenticator: Arc<Authenticator>,
     pub(crate) client: Client,
-    /// The file with that client's token, if it has one.
-    pub(crate) token_file: Option<PathBuf>,
     pub(crate) http: reqwest::Client,
     pub(crate) journal: Arc<Journal>,
     pub(crate) recorder: Arc<Recorder>,
@@ -131,7 +130,6 @@ impl Gateway {
         Ok(Self {
             routes,
             authenticator: Arc::new(authenticator),
-            token_file: Connection::read(&client_file)?.token_file,
             http: http.map_err(|error| GatewayError::Settings(error.to_string()))?,
             recorder: Arc::new(recorder),
             stopping,
@@ -293,8 +291,9 @@ fn build_authenticator(
     // Only one client at a time can use this file, and that is the gateway's own.
     config.checkpoint_file = None;
 
-    let mut builder =
+    let builder =
         ClientBuilder::from(config).privacy_policy(gateway_client.privacy_policy().clone());
+    let mut builder = following(builder, client_file, Followed::Endpoints);
     if let Some(files) = Connection::read(client_file)?.tls {
         builder = builder.tls(files);
     }

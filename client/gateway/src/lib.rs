@@ -57,7 +57,6 @@ mod route;
 mod router;
 mod semantic;
 mod server;
-mod token_file;
 mod trace;
 mod validation;
 mod web_page;

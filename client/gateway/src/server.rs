@@ -18,7 +18,6 @@ use crate::followup::QUEUE_LEN;
 use crate::gateway::{Gateway, GatewayError};
 use crate::proxy::worker::run_follow_ups;
 use crate::reload::Reloader;
-use crate::token_file;
 
 /// The time allowed at shutdown, after the calls have finished, for their records to reach the
 /// ledger.
@@ -87,9 +86,6 @@ async fn run(
     let client = gateway.client.clone();
     background.spawn(async move { recorder.serve_flushes(&client).await });
     background.spawn(run_follow_ups(reloader.subscribe(), queue));
-    if let Some(file) = gateway.token_file.clone() {
-        background.spawn(token_file::follow(gateway.client.clone(), file));
-    }
 
     // Otherwise the first keys and semantic indexes would stay in memory after a reload.
     drop(gateway);

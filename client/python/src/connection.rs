@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use candor_client::find::{Access, RecordFilter, Wanted};
+use candor_client::internal::{Followed, following};
 use candor_client::{
     AnchorOptions, CandidateReview, ChangeOptions, Client, ClientBuilder, ComputeOptions, Config,
     Environment, ErasureTarget, Error, Flights, GetOptions, LedgerDirectory, LocalLedger, Lookup,
@@ -43,6 +44,8 @@ pub(crate) fn has_default_config() -> bool {
 /// A connection to a cluster, with a separate SDK client for each process.
 #[pyclass(frozen, module = "candor")]
 pub(crate) struct Connection {
+    /// The absolute path of the configuration.
+    path: PathBuf,
     settings: Config,
     pub(crate) privacy: candor_client::PrivacyPolicy,
     tls: Option<TlsFiles>,
@@ -104,6 +107,7 @@ impl Connection {
         }
 
         let connection = Self {
+            path: std::path::absolute(path)?,
             settings,
             // The package raises the warnings as `CandorWarning`.
             privacy: privacy.quiet(),
@@ -768,9 +772,10 @@ impl Connection {
                 environment = environment.with_local_ledger(LocalLedger::clone(&ledger));
             }
 
-            let mut builder = ClientBuilder::from(self.settings.clone())
+            let builder = ClientBuilder::from(self.settings.clone())
                 .privacy_policy(self.privacy.clone())
                 .environment(environment);
+            let mut builder = following(builder, &self.path, Followed::EndpointsAndToken);
             if let Some(files) = &self.tls {
                 builder = builder.tls(files.clone());
             }

@@ -16,6 +16,7 @@ use self::outcome::{Erasure, ErasurePreview};
 use self::request::{ErasureRequest, decision_target, decision_targets, keyed_decision_targets};
 use crate::client::Client;
 use crate::error::Error;
+use crate::notices::Notices;
 use crate::record::conceal::normalize_subject;
 use crate::record::person::{Coverage, Gap, is_keyed};
 use crate::request::options::WaitFor;
@@ -31,6 +32,7 @@ mod describe;
 mod eraser;
 mod minimums;
 pub(crate) mod outcome;
+pub(crate) mod reach;
 pub(crate) mod request;
 mod roles;
 mod shared;
@@ -423,6 +425,7 @@ impl Client {
         {
             let deadline = self.inner.deadline(None);
             result.interruption = self.inner.wait_for_seal(last, None, deadline).await.err();
+            result.notices = Notices::fetch(&self.inner).await.unwrap_or_default();
         }
         result
     }

@@ -8,6 +8,7 @@ use candor_ledger::escape::escaped;
 use candor_records::names;
 
 use crate::error::{Error, list_cases};
+use crate::notices::Notices;
 use crate::record::person::Gap;
 use crate::response::recorded::Recorded;
 use crate::scope::candidate::Candidate;
@@ -34,6 +35,8 @@ pub struct Erasure {
     pub(super) unchecked_roles: Vec<String>,
     /// The error that stopped it halfway.
     pub(super) interruption: Option<Error>,
+    /// What a node said of the other copies afterwards.
+    pub(super) notices: Notices,
 }
 
 /// How an erasure ended.
@@ -211,7 +214,7 @@ impl Erasure {
             ErasureStatus::Complete if self.erased.is_empty() => {
                 "There was nothing left to erase.".to_owned()
             }
-            ErasureStatus::Complete => format!("Erased {erased} on all nodes."),
+            ErasureStatus::Complete => format!("Erased {erased}{}.", self.describe_reach()),
             ErasureStatus::Incomplete => {
                 let (causes, remedies): (Vec<_>, Vec<_>) = self.obstacles().into_iter().unzip();
                 let cause = causes.join(", and ");
@@ -235,6 +238,9 @@ impl Erasure {
             ),
         };
 
+        for sentence in self.describe_unreached() {
+            summary = format!("{summary} {sentence}");
+        }
         if let Some(notice) = self.unattributed_notice() {
             summary = format!("{summary} It kept {notice}.");
         }

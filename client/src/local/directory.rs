@@ -44,6 +44,9 @@ impl LedgerDirectory {
     /// Exists while no person has confirmed the clock after a large step, and says why.
     #[doc(hidden)]
     pub const CLOCK_UNCONFIRMED: &str = "data/clock-unconfirmed";
+    /// The same, if the node has found the clock far ahead at a start.
+    #[doc(hidden)]
+    pub const START_UNCONFIRMED: &str = "data/node/clock-unconfirmed";
 
     /// Exists while the console that a server runs keeps failing, and says how.
     #[doc(hidden)]

@@ -101,6 +101,12 @@ impl Inner {
         SF: Future<Output = Result<Response<R>, Status>> + Send,
         VF: Future<Output = Result<A, VerificationError>> + Send,
     {
+        if let Some(config) = &self.config
+            && config.claim_check()
+        {
+            config.check(&self.endpoints, &self.tenant).await;
+        }
+
         let mut attempts = Attempts::new(self, id, kind, deadline);
         loop {
             self.ensure_trusted()?;
@@ -211,6 +217,16 @@ impl AttemptError {
             self,
             Self::Status {
                 code: Some(ErrorCode::DeadlinePassed),
+                ..
+            }
+        )
+    }
+
+    fn is_unauthenticated(&self) -> bool {
+        matches!(
+            self,
+            Self::Status {
+                code: Some(ErrorCode::Unauthenticated),
                 ..
             }
         )
@@ -399,6 +415,17 @@ impl<'a> Attempts<'a> {
         channel: &NodeChannel,
     ) -> Result<(), Error> {
         tracing::debug!(endpoint = channel.uri, request_id = %self.id, trouble = %failure, "attempt failed");
+
+        // The token file may have been replaced just before the old token was revoked.
+        let inner = self.inner;
+        if let Some(config) = &inner.config
+            && failure.is_unauthenticated()
+        {
+            config.check(&inner.endpoints, &inner.tenant).await;
+            if inner.endpoints.token() != channel.token {
+                return Ok(());
+            }
+        }
 
         // This attempt had too little time left, so the earlier errors are more informative.
         if failure.missed_deadline() && self.failures.last.is_some() {

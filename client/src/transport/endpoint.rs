@@ -90,7 +90,7 @@ pub(crate) struct NodeChannel {
     /// Whether the node is a directory's, whose address means nothing to its user.
     pub(crate) is_local: bool,
     channel: Channel,
-    token: Option<MetadataValue<Ascii>>,
+    pub(crate) token: Option<MetadataValue<Ascii>>,
 }
 
 impl Endpoints {
@@ -216,6 +216,35 @@ impl Endpoints {
         }
         nodes.all.push(learned);
         Some(nodes.all.len() - 1)
+    }
+
+    /// Follows a configuration that listed `old`, and now lists `new`. Connections to the nodes that
+    /// stay are kept, and so are the nodes that came from elsewhere.
+    pub(crate) fn replace(&self, old: &[String], new: &[String]) -> Result<(), ConfigError> {
+        let added = new.iter().map(|uri| Node::new(uri, &self.env));
+        let mut added: Vec<_> = added.collect::<Result<_, _>>()?;
+
+        let mut nodes = self.lock();
+        let is_https = |node: &Node| node.uri.starts_with("https:");
+        if added.is_empty() || added.iter().any(is_https) != nodes.all.iter().any(is_https) {
+            let problem = "is empty, or changes whether TLS is used, which needs a restart";
+            return Err(ConfigError::setting("endpoints", problem));
+        }
+
+        let lists = |uris: &[String], node: &Node| {
+            let mut uris = uris.iter().filter_map(|uri| normalize_uri(uri));
+            uris.any(|uri| uri == node.uri)
+        };
+        let preferred = nodes.all.get(nodes.preferred).map(|node| node.uri.clone());
+        nodes
+            .all
+            .retain(|node| lists(new, node) || !lists(old, node));
+        added.retain(|node| nodes.all.iter().all(|known| known.uri != node.uri));
+        nodes.all.append(&mut added);
+
+        let is_preferred = |node: &Node| Some(&node.uri) == preferred.as_ref();
+        nodes.preferred = nodes.all.iter().position(is_preferred).unwrap_or(0);
+        Ok(())
     }
 
     fn lock(&self) -> MutexGuard<'_, Nodes> {
@@ -490,7 +519,30 @@ pub(crate) fn bearer(token: &str) -> Result<MetadataValue<Ascii>, ConfigError> {
 mod tests {
     use tonic::Status;
 
-    use super::{describe_status, normalize_uri};
+    use super::{ConfigError, Duration, Endpoints, Environment, describe_status, normalize_uri};
+
+    #[tokio::test]
+    async fn new_addresses_replace_only_those_that_the_configuration_listed()
+    -> Result<(), ConfigError> {
+        let uris = |hosts: &[&str]| -> Vec<String> {
+            hosts
+                .iter()
+                .map(|host| format!("http://{host}:7401"))
+                .collect()
+        };
+        let old = uris(&["a", "b"]);
+        let endpoints = Endpoints::new(&old, None, Environment::real())?;
+        let uri_at = |index| endpoints.channel(index, Duration::ZERO).uri;
+        endpoints.prefer(endpoints.learn("leader:7401").unwrap_or(0));
+
+        endpoints.replace(&old, &uris(&["b", "c"]))?;
+        assert_eq!([0, 1, 2].map(uri_at)[..], uris(&["b", "leader", "c"]));
+        assert_eq!(uri_at(endpoints.preferred()), "http://leader:7401");
+
+        assert!(endpoints.replace(&uris(&["b", "c"]), &[]).is_err());
+        assert_eq!(endpoints.len(), 3);
+        Ok(())
+    }
 
     #[test]
     fn a_plain_text_call_to_a_remote_node_gets_a_tls_hint() {

@@ -23,6 +23,7 @@ use crate::response::output::Lookup;
 use crate::response::recorded;
 use crate::transport::checkpoint_store::CheckpointStore;
 use crate::transport::endpoint::Endpoints;
+use crate::transport::followed::FollowedConfig;
 use crate::transport::outage::Outage;
 use crate::transport::penalty::Penalties;
 use crate::transport::pending::{PendingGet, PendingSet, PreparedRecord, Stored};
@@ -40,6 +41,7 @@ pub(crate) const BACKUP_BEHIND: &str = "the backup does not have the last erasur
 pub(crate) struct Inner {
     pub(crate) env: Environment,
     pub(crate) endpoints: Endpoints,
+    pub(crate) config: Option<FollowedConfig>,
     pub(crate) budget: RetryBudget,
     pub(crate) ids: RequestIdGenerator,
     pub(crate) checkpoints: CheckpointStore,

@@ -230,6 +230,7 @@ const LAYERS: &[&str] = &[
     "client/gateway",
     "client/python",
     "client/console",
+    "client/services",
     "client/cli",
     "jepsen-tests",
 ];

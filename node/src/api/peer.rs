@@ -102,12 +102,11 @@ impl<E: Env> PeerHandler for PeerRequestHandler<E> {
     }
 
     fn can_lead(&self) -> bool {
-        let cluster = &self.0.cluster;
-        let readiness = &self.0.readiness;
-        !readiness.clock.borrow().is_refuted()
-            && readiness.storage.borrow().is_fit_to_lead()
-            && !*readiness.stopping.borrow()
-            && !cluster.consensus.abstains()
+        self.0.can_lead()
+    }
+
+    fn applied_index(&self) -> u64 {
+        self.0.applied_index()
     }
 
     async fn settle(&self, index: u64) -> Result<Settled, Status> {

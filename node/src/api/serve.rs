@@ -303,4 +303,7 @@ async fn report_health<E: Env>(api: Arc<Api<E>>, reporter: tonic_health::server:
         }
         tokio::time::sleep(REFRESH_INTERVAL).await;
     }
+
+    // A directory's server may have run for a single write.
+    api.check_start();
 }

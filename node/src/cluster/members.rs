@@ -40,6 +40,9 @@ use crate::env::{Disk, Env};
 use crate::error::{ApiError, ErrorCode};
 use crate::metrics::Metrics;
 
+/// How long a node that is to lead may leave a query unanswered.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+
 /// Timeout for a node to write its marker.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often settling starts over because entries were appended meanwhile.
@@ -360,11 +363,11 @@ impl<E: Env> Cluster<E> {
                 let message = "no other voter can lead now";
                 ApiError::new(ErrorCode::MembershipRefused, message)
             })?,
-            to if self.peers.can_lead(to).await == Some(false) => {
-                let message =
-                    format!("node {to} cannot lead now: see its alarms in `candor cluster status`");
-                return Err(ApiError::new(ErrorCode::MembershipRefused, message));
+            to if status.voters.contains(&to) => {
+                self.require_able_to_lead(to).await?;
+                to
             }
+            // Consensus refuses it.
             to => to,
         };
         self.consensus
@@ -380,6 +383,25 @@ impl<E: Env> Cluster<E> {
             ErrorCode::NoLeader,
             "no other node has taken over leadership yet",
         ))
+    }
+
+    async fn require_able_to_lead(&self, node: u64) -> Result<(), ApiError> {
+        // A node that has just received a snapshot is restarting, and back within moments.
+        let give_up_at = self.env.monotonic() + SILENCE_MAX;
+        let mut can_lead = self.peers.can_lead(node).await;
+        while can_lead.is_none() && self.env.monotonic() < give_up_at {
+            tokio::time::sleep(SILENCE_MAX / 30).await;
+            can_lead = self.peers.can_lead(node).await;
+        }
+
+        let message = match can_lead {
+            Some(true) => return Ok(()),
+            Some(false) => {
+                format!("node {node} cannot lead now: see its alarms in `candor cluster status`")
+            }
+            None => format!("node {node} does not respond, so leadership stays where it is"),
+        };
+        Err(ApiError::new(ErrorCode::MembershipRefused, message))
     }
 
     /// Returns the most up-to-date voter that reports being able to lead.

@@ -23,14 +23,16 @@ pub(super) async fn accept(
     let mut text = Lines::default();
     let mut code = ExitCode::SUCCESS;
 
-    // The server of a directory follows this file.
-    let marker = config.map(|config| parent(&config).join(LedgerDirectory::CLOCK_UNCONFIRMED));
-    if let Some(marker) = marker.filter(|marker| marker.exists()) {
-        std::fs::remove_file(marker)?;
-        let message = "the clock is confirmed, and scheduled retention and expiry go on";
-        return output.print(json!({ "nodes": [], "confirmed": true }), || {
-            message.to_owned()
-        });
+    let mut was_unconfirmed = false;
+    if let Some(directory) = config.as_deref().map(parent) {
+        was_unconfirmed = directory.join(LedgerDirectory::START_UNCONFIRMED).exists();
+
+        // The server of a directory follows this file.
+        let marker = directory.join(LedgerDirectory::CLOCK_UNCONFIRMED);
+        if marker.exists() {
+            std::fs::remove_file(marker)?;
+            was_unconfirmed = true;
+        }
     }
 
     for node in members.into_iter().filter_map(|member| member.node) {
@@ -42,7 +44,9 @@ pub(super) async fn accept(
                 "node {id}: accepted a clock step of {:+} s",
                 step_ms / 1_000
             )),
-            Ok(None) => text.push(format_args!("node {id}: no clock step to accept")),
+            Ok(None) => text.push(format_args!(
+                "node {id}: no clock step to accept, and the time is confirmed"
+            )),
             Err(error) => {
                 code = ExitCode::FAILURE;
                 text.push(format_args!("node {id}: {}", escaped(error)));
@@ -54,6 +58,12 @@ pub(super) async fn accept(
         fields.push(json!({ "node_id": id, "step_ms": step_ms, "error": error }));
     }
 
+    if was_unconfirmed && code == ExitCode::SUCCESS {
+        let message = "the clock is confirmed, and scheduled retention and expiry go on";
+        return output.print(json!({ "nodes": [], "confirmed": true }), || {
+            message.to_owned()
+        });
+    }
     output.print(json!({ "nodes": fields }), || text.into_text())?;
     Ok(code)
 }

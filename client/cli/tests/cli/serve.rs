@@ -355,8 +355,6 @@ async fn a_replaced_directory_stops_at_the_first_change_in_its_successor_until_i
     succeed(folder, "restore backup new --key recovery.key");
     rename("down", "ledger");
     succeed(folder, "record show first --contents --config new");
-    succeed(folder, "record add while-only-read --field model=m");
-
     succeed(
         folder,
         "erase first --reason gdpr-17 --approver dpo --yes --config new",
@@ -386,6 +384,18 @@ async fn a_replaced_directory_stops_at_the_first_change_in_its_successor_until_i
     assert!(
         fail(folder, "record add fork --field model=m --config new").contains("chosen another")
     );
+
+    // A copy beside which the ledger goes on may be practice, so it erases nothing of the real backup.
+    rename("ledger", "down");
+    succeed(folder, "restore backup practice --key recovery.key");
+    rename("down", "ledger");
+    succeed(folder, "record show first --contents --config practice");
+    succeed(folder, "record add while-only-read --field model=m");
+    succeed(
+        folder,
+        "erase first --reason gdpr-17 --approver dpo --yes --config practice",
+    );
+    assert!(is_in_backup());
 }
 
 fn flip_a_bit(path: &Path, offset: impl FnOnce(&[u8]) -> usize) {

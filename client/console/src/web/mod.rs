@@ -286,9 +286,18 @@ impl Console {
     }
 
     /// Returns why nothing may be destroyed on a schedule now, if the clock is in doubt.
-    fn clock_doubt(&self) -> Option<String> {
+    async fn clock_doubt(&self) -> Option<String> {
+        // The server of a directory hides a step of the clock from its node for a while.
         let directory = candor_storage::file::parent(&self.config);
-        std::fs::read_to_string(directory.join(LedgerDirectory::CLOCK_UNCONFIRMED)).ok()
+        let step = std::fs::read_to_string(directory.join(LedgerDirectory::CLOCK_UNCONFIRMED));
+        if let Ok(doubt) = step {
+            return Some(doubt);
+        }
+
+        match candor_client::internal::clock_doubt(&self.replica.client).await {
+            Ok(doubt) => doubt,
+            Err(error) => Some(format!("no node says whether the clock is right: {error}")),
+        }
     }
 
     fn health(&self) -> Health {

@@ -104,6 +104,9 @@ impl Backup {
                 if state.is_other_history {
                     bail!("nothing is handed out, because this ledger is not the backup's");
                 }
+                if state.rival == Some(crate::backup::Rival::Chosen) {
+                    bail!("nothing is handed out, because another branch was chosen");
+                }
                 if state.entries >= size.0 || state.lag() > self.wait_max {
                     return Ok(());
                 }

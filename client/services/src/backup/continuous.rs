@@ -16,8 +16,11 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::Status;
+use super::branches::rivals::Rival;
 use super::continuity::OtherHistory;
-use super::create::{NeedsGeneration, Options, PublishedBut, TailWriter, create_for, own_status};
+use super::create::{
+    NeedsGeneration, Options, PublishedBut, TailWriter, create_for, describe_rival, own_status,
+};
 use super::keys::Owner;
 use super::location::Location;
 use crate::clock::now;
@@ -71,6 +74,8 @@ pub(crate) struct State {
     pub(crate) failures: BTreeMap<Step, String>,
     /// Whether the cluster is a drill, or has another history than the backup.
     pub(crate) is_other_history: bool,
+    /// Another writer of the same ledger.
+    pub(crate) rival: Option<Rival>,
     /// The number of generations that were attempted, or resumed.
     pub(crate) runs: u64,
     /// Whether a generation is being made.
@@ -78,6 +83,13 @@ pub(crate) struct State {
     /// The end of the last segment with an erasure or an expiry.
     erased_until: u64,
     status: Option<Status>,
+}
+
+/// What the nodes were last told, and when the backup was last searched for a rival.
+#[derive(Default)]
+struct Reported {
+    entries: u64,
+    polled: Option<Instant>,
 }
 
 struct Shared {
@@ -129,6 +141,7 @@ pub(crate) fn start(settings: Settings) -> anyhow::Result<watch::Receiver<State>
         current_at: Instant::now(),
         failures: BTreeMap::new(),
         is_other_history: false,
+        rival: None,
         runs: 0,
         is_generating: false,
         erased_until: 0,
@@ -197,7 +210,7 @@ impl Shared {
     async fn follow(&self, location: &Location) {
         let mut writer = None;
         let mut last_audit = Vec::new();
-        let mut reported: Option<Instant> = None;
+        let mut reported = Reported::default();
         loop {
             let started = Instant::now();
             let copy = Box::pin(self.copy(location, &mut writer, &last_audit));
@@ -219,17 +232,44 @@ impl Shared {
                 last_audit = failed.into_audit();
             }
 
-            let status = self.state.borrow().status;
-            if let (Some(writer), Some(status)) = (&writer, status)
-                && reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL)
-            {
-                // The nodes' metrics are not worth any lag.
-                drop(timeout(self.settings.interval, writer.report(status)).await);
-                reported = Some(started);
+            if let Some(writer) = &writer {
+                // The report is not worth any lag.
+                let report = self.report(writer, &mut reported);
+                drop(timeout(self.settings.interval, Box::pin(report)).await);
             }
             let pause = self.settings.interval.saturating_sub(started.elapsed());
             drop(timeout(pause, self.settings.copy_wanted.notified()).await);
         }
+    }
+
+    /// Tells the nodes of each advance, for which an erasure may be waiting, and looks for a rival.
+    async fn report(&self, writer: &TailWriter<'_>, last: &mut Reported) {
+        let Some(status) = self.state.borrow().status else {
+            return;
+        };
+        // A directory's node learns of an advance in the same process.
+        let has_advanced = writer.size() > last.entries && self.settings.owner.is_none();
+        let is_due = last.polled.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL);
+        let has_rival = self.state.borrow().rival.is_some();
+        if !is_due && !has_advanced && !has_rival {
+            return;
+        }
+
+        let mut second_writer = None;
+        if is_due || has_rival {
+            last.polled = Some(Instant::now());
+            let poll = timeout(self.settings.interval / 2, writer.standing.poll());
+            if let Ok(Ok(rival)) = poll.await {
+                // Only a generation carries the erasures to the branch that a choice has ended.
+                if has_rival && rival.is_none() {
+                    self.generation_wanted.notify_one();
+                }
+                second_writer = Some(describe_rival(rival.as_ref()));
+                self.state.send_modify(|state| state.rival = rival);
+            }
+        }
+        last.entries = writer.size();
+        writer.report(status, second_writer).await;
     }
 
     async fn copy<'a>(

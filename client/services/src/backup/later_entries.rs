@@ -113,6 +113,12 @@ impl EntrySource {
         &self.name
     }
 
+    /// Says that [`Self::node`] has failed.
+    pub(super) fn describe_unused(&self, error: &anyhow::Error) -> String {
+        let name = &self.name;
+        format!("the checkpoints and contents in `{name}` are not used: {error:#}")
+    }
+
     /// Returns the source as a backup, if it is one.
     pub(super) fn backup(&self) -> Option<&(Location, Manifest)> {
         match &self.kind {
@@ -216,10 +222,10 @@ impl LaterEntries {
                 } => {
                     // Otherwise the hash chain shows that it is the same ledger.
                     ensure!(
-                        !is_archived || *from <= self.backup_size,
+                        !is_archived || *from <= self.surviving.size(),
                         "its entries {} to {} are newer than the backup and archived: unpack them \
                          into a copy of the directory, as docs/operate/archive.md describes",
-                        self.backup_size,
+                        self.surviving.size(),
                         from - 1
                     );
 

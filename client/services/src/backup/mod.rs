@@ -55,7 +55,7 @@ pub use branches::writer::{is_continued, own_branch};
 #[doc(hidden)]
 pub use branches::{Branch, Branches};
 pub use continuity::{is_ahead, oldest_missing, require_sound};
-pub use create::{Created, Options, create};
+pub use create::{Created, Options, choose_cluster, create};
 #[doc(hidden)]
 pub use directory::DirectoryId;
 pub use generations::{Generation, Retention};

@@ -1,4 +1,4 @@
-//! Pieces a ledger together from a damaged backup and a damaged directory.
+//! Pieces a ledger together from a damaged backup, a damaged directory, and other copies.
 //!
 //! Say the backup has lost entry 40, and the directory entry 70. The backup gives the entries up to
 //! 39, the directory those up to 69, and a second round over the backup the rest. The ledger ends at
@@ -25,7 +25,7 @@ use candor_node::env::offline::{entry_files, open_entry_file};
 use super::checkpoints::ParsedCheckpoint;
 use super::damage::{DamagedFile, catch_damage};
 use super::encoding::{decode_notes, lines};
-use super::later_entries::LaterEntries;
+use super::later_entries::{EntrySource, LaterEntries};
 use super::location::Location;
 use super::manifest::{File, Manifest};
 use super::node_copy::NodeCopy;
@@ -63,11 +63,12 @@ struct Line {
 }
 
 impl Remains<'_> {
-    /// Returns the entries with their checkpoints, the node's store, and a warning for each damage.
+    /// Returns the entries with their checkpoints, the nodes' stores, and a warning for each damage.
     pub(super) async fn collect(
         &self,
+        sources: &[EntrySource],
         scratch: &Path,
-    ) -> anyhow::Result<(LaterEntries, Option<NodeCopy>, Vec<String>)> {
+    ) -> anyhow::Result<(LaterEntries, Vec<NodeCopy>, Vec<String>)> {
         let mut found = Collection {
             scratch,
             ledger: None,
@@ -80,22 +81,26 @@ impl Remains<'_> {
         loop {
             let before = found.size();
             self.read_backup(&segments.firsts, &mut found).await?;
-            self.read_node(&mut found)?;
+            // An intact copy of the backup's last line comes before that line itself.
+            found.read_sources(sources).await?;
+            found.read_node(self.node)?;
             if found.size() == before || !found.ledger.as_ref().is_some_and(LaterEntries::has_gap) {
                 break;
             }
         }
 
-        let mut node = None;
-        if let Some(folder) = self.node {
-            match NodeCopy::open(folder) {
-                Ok(opened) => node = Some(opened),
-                Err(error) => {
-                    found.warn(format!("the directory's contents cannot be read: {error}"));
-                }
+        let mut nodes = Vec::new();
+        match self.node.map(NodeCopy::open).transpose() {
+            Ok(node) => nodes.extend(node),
+            Err(error) => found.warn(format!("the directory's contents cannot be read: {error}")),
+        }
+        for source in sources {
+            match source.node() {
+                Ok(node) => nodes.extend(node),
+                Err(error) => found.warn(source.describe_unused(&error)),
             }
         }
-        self.offer_checkpoints(&segments.firsts, node.as_ref(), &mut found)
+        self.offer_checkpoints(&segments.firsts, &nodes, &mut found)
             .await?;
 
         let warnings = Vec::from_iter(found.warnings);
@@ -111,7 +116,7 @@ impl Remains<'_> {
         ledger.note_size(self.manifest.size);
         ledger.surviving.end_at_checkpoint()?;
         ensure!(ledger.surviving.size() > 0, nothing());
-        Ok((ledger, node, warnings))
+        Ok((ledger, nodes, warnings))
     }
 
     async fn read_backup(
@@ -135,24 +140,11 @@ impl Remains<'_> {
         Ok(())
     }
 
-    fn read_node(&self, found: &mut Collection<'_>) -> anyhow::Result<()> {
-        let files = self.node.map(|folder| entry_files(&folder.join("ledger")));
-        for path in files.into_iter().flatten().flatten() {
-            let name = path.file_stem().and_then(|name| name.to_str());
-            let first = name.and_then(|name| name.parse().ok());
-            // A compressed file is read up to its damage.
-            if let Ok(file) = open_entry_file(&path) {
-                found.push_file(first, file.split(b'\n').map_while(Result::ok))?;
-            }
-        }
-        Ok(())
-    }
-
     /// A checkpoint that no digest vouches for is taken only if its signatures verify.
     async fn offer_checkpoints(
         &self,
         segments: &BTreeSet<u64>,
-        node: Option<&NodeCopy>,
+        stores: &[NodeCopy],
         found: &mut Collection<'_>,
     ) -> anyhow::Result<()> {
         for stored in &self.manifest.checkpoints {
@@ -166,7 +158,7 @@ impl Remains<'_> {
             }
         }
 
-        if let Some(node) = node {
+        for node in stores {
             self.offer(node.checkpoints(0), true, found)?;
         }
         // The node's marker may be lost, or older than these.
@@ -234,17 +226,49 @@ impl Collection<'_> {
             .extend(damage.map(|damage| damage.to_string()));
     }
 
+    async fn read_sources(&mut self, sources: &[EntrySource]) -> anyhow::Result<()> {
+        for source in sources {
+            // Without the first entry there is nothing to compare with, and only the audit decides.
+            if self.ledger.is_none() {
+                self.read_node(Some(Path::new(source.name())))?;
+            }
+            if let Some(ledger) = &mut self.ledger {
+                ledger.read(source).await?;
+            }
+        }
+        self.take_unconfirmed()
+    }
+
+    fn read_node(&mut self, folder: Option<&Path>) -> anyhow::Result<()> {
+        let files = folder.map(|folder| entry_files(&folder.join("ledger")));
+        for path in files.into_iter().flatten().flatten() {
+            let name = path.file_stem().and_then(|name| name.to_str());
+            let first = name.and_then(|name| name.parse().ok());
+            // A compressed file is read up to its damage.
+            if let Ok(file) = open_entry_file(&path) {
+                self.push_file(first, file.split(b'\n').map_while(Result::ok))?;
+            }
+        }
+        // Only a checkpoint can confirm the last line.
+        self.take_unconfirmed()
+    }
+
     fn push_file(
         &mut self,
         first: Option<u64>,
         lines: impl Iterator<Item = impl AsRef<[u8]>>,
     ) -> anyhow::Result<()> {
+        // The first line confirms the last one of the file before, unless it does not follow that.
+        let last = self.unconfirmed.as_ref().map(|line| line.seq);
+        if first.is_none() || last.and_then(|seq| seq.checked_add(1)) != first {
+            self.take_unconfirmed()?;
+        }
+
         self.next = first;
         for line in lines {
             self.push(line.as_ref().trim_ascii_end())?;
         }
-        // Only a checkpoint can confirm the last line.
-        self.take_unconfirmed()
+        Ok(())
     }
 
     fn push(&mut self, bytes: &[u8]) -> anyhow::Result<()> {

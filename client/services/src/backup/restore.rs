@@ -23,7 +23,7 @@ use candor_node::env::real::RealEnv;
 use super::audit::{Audit, NotProved, references};
 use super::branches::Branches;
 use super::checkpoints::{CheckpointReader, ParsedCheckpoint};
-use super::damage::{DamagedFile, catch_damage};
+use super::damage::{DamagedFile, DamagedManifests, catch_damage};
 use super::encoding::{Value, ValueName};
 use super::expiry::{Removals, parse_entry};
 use super::holds::held_values;
@@ -86,6 +86,8 @@ pub struct Restored {
 /// and revocations of the later ones.
 ///
 /// Data is audited as it is written, and the directory becomes valid only when the audit completes.
+/// Unless a generation is named, damage costs only what no other copy has, and is listed in the
+/// warnings.
 #[compiled_once(not_send)]
 pub async fn restore(
     location: &Location,
@@ -125,21 +127,55 @@ pub async fn restore_remains(
         generation: None,
         reapply_from: &[],
     };
-
-    // Without damage, this is the faster way.
-    if let (Some(branch), None) = (branch, node)
-        && !has_corrupt_segment(branch).await?
-    {
-        match Box::pin(restore_branch(branch, policy, request, is_drill, progress)).await {
-            Err(error) if error.is::<DamagedFile>() => {}
-            outcome => return outcome,
-        }
+    if let (Some(branch), None) = (branch, node) {
+        return Box::pin(restore_or_mend(branch, policy, request, is_drill, progress)).await;
     }
 
     let nothing = tempfile::tempdir()?;
     let empty = Location::open(&nothing.path().to_string_lossy(), None, false)?;
     let location = branch.unwrap_or(&empty);
     let plan = Plan::from_remains(location, node, policy, request, is_drill).await?;
+    Box::pin(run(plan, policy, progress)).await
+}
+
+/// Restores a branch on trial, and fails at damage that a real restore would get past.
+pub(super) async fn rehearse(
+    branch: &Location,
+    policy: &Policy,
+    request: RestoreRequest<'_>,
+    progress: Progress<'_>,
+) -> anyhow::Result<Restored> {
+    let plan = Plan::new(branch, request, true).await?;
+    Box::pin(run(plan, policy, progress)).await
+}
+
+/// Restores a branch the fast way, or else pieces it together, with the copies of the request.
+async fn restore_or_mend(
+    branch: &Location,
+    policy: &Policy,
+    request: RestoreRequest<'_>,
+    is_drill: bool,
+    progress: Progress<'_>,
+) -> anyhow::Result<Restored> {
+    // Whoever names a generation wants exactly that.
+    let may_mend = request.generation.is_none();
+    let has_copies = !request.reapply_from.is_empty();
+    let fast = async {
+        if may_mend && has_corrupt_segment(branch).await? {
+            return Ok(None);
+        }
+        let plan = Plan::new(branch, request, is_drill).await?;
+        run(plan, policy, progress).await.map(Some)
+    };
+    match Box::pin(fast).await {
+        Ok(Some(restored)) => return Ok(restored),
+        Ok(None) => {}
+        Err(error) if may_mend && error.is::<DamagedFile>() => {}
+        Err(error) if may_mend && has_copies && error.is::<DamagedManifests>() => {}
+        Err(error) => return Err(error),
+    }
+
+    let plan = Plan::from_remains(branch, None, policy, request, is_drill).await?;
     Box::pin(run(plan, policy, progress)).await
 }
 
@@ -171,8 +207,7 @@ async fn restore_branch(
         &branches.for_restore(policy, None, &[]).await?.0.location
     };
 
-    let plan = Plan::new(branch, request, is_drill).await?;
-    Box::pin(run(plan, policy, progress)).await
+    Box::pin(restore_or_mend(branch, policy, request, is_drill, progress)).await
 }
 
 async fn run(
@@ -464,9 +499,9 @@ impl<'a> Plan<'a> {
         sources: &[EntrySource],
     ) -> anyhow::Result<(LaterEntries, Vec<NodeCopy>)> {
         if let Some(remains) = &self.remains {
-            let (later, node, warnings) = remains.collect(self.request.folder).await?;
+            let (later, nodes, warnings) = remains.collect(sources, self.request.folder).await?;
             self.warnings.extend(warnings);
-            return Ok((later, Vec::from_iter(node)));
+            return Ok((later, nodes));
         }
 
         let mut later = self.read_later_generations().await?;
@@ -595,10 +630,7 @@ impl<'a> Plan<'a> {
         for source in sources {
             match source.node() {
                 Ok(node) => nodes.extend(node),
-                Err(error) => self.warnings.push(format!(
-                    "the checkpoints and contents in `{}` are not used: {error:#}",
-                    source.name()
-                )),
+                Err(error) => self.warnings.push(source.describe_unused(&error)),
             }
         }
         for node in &nodes {
@@ -669,8 +701,11 @@ impl<'a> Plan<'a> {
                 write_awaited(values)?;
                 damaged.extend(damage);
             }
+            let mended = self.remains.as_ref().map(|remains| remains.manifest.size);
+            let published = manifest.size.max(mended.unwrap_or(0));
             for first in tail::after(&location.storage, manifest.size).await?.firsts {
                 if let Some((segment, _)) = tail::salvage(location, first).await? {
+                    tail::forget_if_superseded(location, &segment, published);
                     write_awaited(segment.values)?;
                 }
             }

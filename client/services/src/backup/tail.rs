@@ -168,9 +168,24 @@ pub(super) async fn load_after(
     size: u64,
 ) -> anyhow::Result<Option<Segment>> {
     match Segment::load(location, first).await {
-        Ok(segment) => Ok((segment.end().size > size).then_some(segment)),
+        Ok(segment) => {
+            forget_if_superseded(location, &segment, size);
+            Ok((segment.end().size > size).then_some(segment))
+        }
         Err(error) if first < size && error.is::<DamagedFile>() => Ok(None),
         Err(error) => Err(error),
+    }
+}
+
+/// A segment that a generation of `size` entries supersedes was deleted on purpose. If a lock has
+/// kept its old version, reading that shows no damage.
+pub(super) fn forget_if_superseded(location: &Location, segment: &Segment, size: u64) {
+    if segment
+        .checkpoints
+        .last()
+        .is_some_and(|end| end.size <= size)
+    {
+        location.forget_read_from_version(&name(segment.first));
     }
 }
 

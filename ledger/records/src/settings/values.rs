@@ -165,6 +165,12 @@ pub struct Group {
     /// Whether its members may read contents, such as prompts.
     #[serde(default)]
     pub contents: bool,
+    /// Whether its members have only these roles, as an invited person does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub limited: bool,
+    /// Whether the members of a limited group may erase contents.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub erases: bool,
 }
 
 /// The actors whose approvals count until the role `approve` is first granted.
@@ -313,6 +319,9 @@ impl SectionValue for SignIn {
     fn check(&self) -> Result<(), String> {
         for group in &self.groups {
             check_text("name", &group.name)?;
+            if group.erases && !group.limited {
+                return Err("only a limited group can be given the right to erase".to_owned());
+            }
             let mut roles = group.roles.iter();
             if let Some(role) = roles.find(|role| Role::named(role).is_none()) {
                 let role = escaped(role);

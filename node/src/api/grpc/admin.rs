@@ -38,7 +38,7 @@ const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 const COUNT_POLL: Duration = Duration::from_millis(20);
 
 impl<E: Env> Api<E> {
-    async fn get_caller(
+    pub(super) async fn get_caller(
         &self,
         call: &Call,
         _request: GetCallerRequest,
@@ -632,7 +632,6 @@ fn unknown_token(id: &str) -> ApiError {
 
 methods! {
     impl AccessService in "candor.access.v1", forwarded by forwarded_access;
-    get_caller(GetCallerRequest) -> GetCallerResponse;
     create_token(CreateTokenRequest) -> CreateTokenResponse;
     list_tokens(ListTokensRequest) -> ListTokensResponse;
     expire_token(ExpireTokenRequest) -> ExpireTokenResponse;
@@ -641,6 +640,14 @@ methods! {
     list_tenants(ListTenantsRequest) -> ListTenantsResponse;
     set_quota(SetQuotaRequest) -> SetQuotaResponse;
     remove_tenant(RemoveTenantRequest) -> RemoveTenantResponse;
+    [get_caller] {
+        async fn get_caller(
+            &self,
+            request: tonic::Request<GetCallerRequest>,
+        ) -> Result<tonic::Response<GetCallerResponse>, tonic::Status> {
+            self.caller_with_notices(request).await
+        }
+    }
 }
 
 methods! {

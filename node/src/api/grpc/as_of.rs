@@ -378,7 +378,7 @@ impl<E: Env> Api<E> {
 }
 
 /// Returns the first position from `from` on that has not expired.
-fn first_remaining(expired: &ExpiredSet, from: u64) -> Seq {
+pub(super) fn first_remaining(expired: &ExpiredSet, from: u64) -> Seq {
     let mut next = from;
     for (run, _) in expired.runs_in(from..u64::MAX) {
         if run.start > next {

@@ -8,6 +8,7 @@ use candor_proto::audit_v1::{
     FoundValue, GetValuesRequest, GetValuesResponse, ListCheckpointsRequest,
     ListCheckpointsResponse, ReportBackupRequest, ReportBackupResponse, StoredValue,
 };
+use candor_proto::backup_state::BackupState;
 
 use super::call::Call;
 use super::{Api, convert};
@@ -93,10 +94,10 @@ impl<E: Env> Api<E> {
         })
     }
 
-    async fn report_backup(
+    fn report_backup(
         &self,
-        _call: &Call,
         request: ReportBackupRequest,
+        state: BackupState,
     ) -> Result<ReportBackupResponse, ApiError> {
         if request.created.is_none() {
             return Err(ApiError::field("created", "expected a time"));
@@ -116,11 +117,22 @@ impl<E: Env> Api<E> {
         metrics.backup_created.set(created);
         metrics.backup_verified.set(verified);
         metrics.backup_rehearsed.set(rehearsed);
+        self.backup.lock().update(state);
         Ok(ReportBackupResponse {})
     }
 }
 
 methods! {
     impl BackupService in "candor.audit.v1";
-    report_backup(ReportBackupRequest) -> ReportBackupResponse;
+    {
+        async fn report_backup(
+            &self,
+            request: tonic::Request<ReportBackupRequest>,
+        ) -> Result<tonic::Response<ReportBackupResponse>, tonic::Status> {
+            let method = "/candor.audit.v1.BackupService/report_backup";
+            let state = BackupState::read(request.metadata());
+            self.handle(request, method, async |api, _, message| api.report_backup(message, state))
+                .await
+        }
+    }
 }

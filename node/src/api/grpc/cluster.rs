@@ -365,6 +365,12 @@ impl<E: Env> Api<E> {
         _request: AcceptClockRequest,
     ) -> Result<AcceptClockResponse, ApiError> {
         let step_ms = self.cluster.accept_clock();
+
+        // A directory's server accepts a step by itself, which no person has then looked at.
+        let is_automatic = step_ms.is_some() && self.cluster.env.gate().is_some();
+        if !is_automatic || self.start_check.doubt().is_none() {
+            self.confirm_clock()?;
+        }
         if let Some(step_ms) = step_ms {
             tracing::warn!(step_ms, "a step of the wall clock was accepted");
             let now = self.cluster.env.wall();
@@ -459,7 +465,7 @@ impl<E: Env> super::Service<E> {
         let mut response = self
             .handle(request, method, async |api, _, _| {
                 let mut messages = Vec::new();
-                for alarm in api.status_alarms() {
+                for alarm in api.alarms() {
                     codes.push(alarm.code.as_str());
                     messages.push(alarm.message);
                 }

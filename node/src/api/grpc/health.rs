@@ -1,4 +1,5 @@
-//! The node's alarms, as reported by `/readyz` and `candor cluster status`.
+//! The node's alarms. `/readyz`, `candor cluster status`, the metric `candor_alarm` and the choice of a
+//! leader all read the one list that [`Api::alarms`] returns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -101,19 +102,57 @@ impl Alarm {
             message: message.into(),
         }
     }
+
+    /// Returns whether the node cannot take its share. Trouble elsewhere is no reason for that.
+    fn blocks_readiness(&self) -> bool {
+        !matches!(
+            self.code,
+            AlarmCode::ArchiveDamaged
+                | AlarmCode::ArchiveUnavailable
+                | AlarmCode::CertificateExpiring
+                | AlarmCode::CertificateReloadFailed
+                | AlarmCode::ClockUnconfirmed
+                | AlarmCode::DiskSlow
+                | AlarmCode::LogKeysRetired
+                | AlarmCode::MemberUnreachable
+                | AlarmCode::NotSealing
+                | AlarmCode::RaftLogDamaged
+                | AlarmCode::SecondWriter
+                | AlarmCode::TokenFilesDiffer
+                | AlarmCode::ValueDamaged
+        )
+    }
+
+    fn bars_leading(&self) -> bool {
+        matches!(
+            self.code,
+            AlarmCode::ClockStepped
+                | AlarmCode::ClockUnsure
+                | AlarmCode::DiskFull
+                | AlarmCode::DiskSlow
+                | AlarmCode::DiskStalled
+                | AlarmCode::Stopping
+        )
+    }
 }
 
 impl<E: Env> Api<E> {
     /// Returns the reasons why this node is not ready to serve. Empty if it is ready.
     pub fn readiness_alarms(&self) -> Vec<String> {
-        self.blocking_alarms()
+        self.alarms()
             .into_iter()
+            .filter(Alarm::blocks_readiness)
             .map(|alarm| alarm.message)
             .collect()
     }
 
-    /// Returns the alarms that make this node unready.
-    fn blocking_alarms(&self) -> Vec<Alarm> {
+    /// Returns whether this node would keep leadership if it received it now.
+    pub(crate) fn can_lead(&self) -> bool {
+        !self.cluster.consensus.abstains() && !self.alarms().iter().any(Alarm::bars_leading)
+    }
+
+    /// Returns all that needs an operator's attention, the gravest first.
+    pub(super) fn alarms(&self) -> Vec<Alarm> {
         let mut alarms = Vec::new();
         if *self.readiness.stopping.borrow() {
             alarms.push(Alarm::new(AlarmCode::Stopping, "the node is stopping"));
@@ -129,14 +168,7 @@ impl<E: Env> Api<E> {
             alarms.push(Alarm::new(AlarmCode::CertificateExpired, message));
         }
 
-        let catch_up = self.cluster.log.shelf.progress();
-        if catch_up.stage != Stage::Idle {
-            let message = format!(
-                "catching up: {} of {} entries fetched",
-                catch_up.done, catch_up.total
-            );
-            alarms.push(Alarm::new(AlarmCode::CatchingUp, message));
-        }
+        alarms.extend(self.progress_alarm());
 
         let storage = *self.readiness.storage.borrow();
         if storage.room > DiskSpace::Enough {
@@ -160,7 +192,39 @@ impl<E: Env> Api<E> {
             let message = format!("{restriction}: {}", damage.problem);
             alarms.push(Alarm::new(AlarmCode::LedgerDamaged, message));
         }
+
+        alarms.extend(self.warnings());
         alarms
+    }
+
+    fn progress_alarm(&self) -> Option<Alarm> {
+        let catch_up = self.cluster.log.shelf.progress();
+        if catch_up.stage != Stage::Idle {
+            let message = format!(
+                "catching up: {} of {} entries fetched",
+                catch_up.done, catch_up.total
+            );
+            return Some(Alarm::new(AlarmCode::CatchingUp, message));
+        }
+
+        // A leader has all that is committed, and the lack of one has its own alarm.
+        let status = self.cluster.consensus.status();
+        if status.leader.is_none_or(|leader| leader == status.node) {
+            return None;
+        }
+
+        let applied = self.applied_index();
+        let message = match self.cluster.peers.reports().index_due() {
+            Some(due) if applied >= due => return None,
+            Some(due) => format!("catching up: {applied} of {due} Raft log entries applied"),
+            None => "catching up: no other member has said yet how far it is".to_owned(),
+        };
+        Some(Alarm::new(AlarmCode::CatchingUp, message))
+    }
+
+    pub(crate) fn applied_index(&self) -> u64 {
+        let applied = self.cluster.consensus.status().applied;
+        applied.map_or(0, |position| position.index)
     }
 
     fn key_alarm(&self) -> Option<Alarm> {
@@ -232,10 +296,9 @@ impl<E: Env> Api<E> {
         Some(Alarm::new(AlarmCode::Removed, message))
     }
 
-    /// Returns the readiness alarms, plus those that need an operator's attention although the node
-    /// is ready.
-    pub(super) fn status_alarms(&self) -> Vec<Alarm> {
-        let mut alarms = self.blocking_alarms();
+    /// Returns the alarms about the cluster, and about trouble that is yet to come.
+    fn warnings(&self) -> Vec<Alarm> {
+        let mut alarms = self.cluster_warnings();
         let clock = self.readiness.clock.borrow().clone();
         let is_member = !self.cluster.own.introductions.is_removed();
         if is_member && !clock.lacks_majority && !clock.silent.is_empty() {
@@ -264,7 +327,7 @@ impl<E: Env> Api<E> {
 
         for damage in self.ledger.reader.damages().borrow().iter() {
             let (code, summary) = match damage.kind {
-                // Ledger damage is already among the readiness alarms.
+                // Ledger damage is already in the list.
                 DamageKind::Ledger => continue,
                 DamageKind::Value => (
                     AlarmCode::ValueDamaged,
@@ -277,6 +340,22 @@ impl<E: Env> Api<E> {
                 ),
             };
             alarms.push(Alarm::new(code, format!("{summary}: {}", damage.problem)));
+        }
+        alarms
+    }
+
+    /// A directory's server and its doctor say these in their own words.
+    fn cluster_warnings(&self) -> Vec<Alarm> {
+        let mut alarms = Vec::new();
+        if self.cluster.env.gate().is_some() {
+            return alarms;
+        }
+
+        if let Some(rival) = self.backup.lock().rival() {
+            alarms.push(Alarm::new(AlarmCode::SecondWriter, rival));
+        }
+        if let Some(doubt) = self.start_check.doubt() {
+            alarms.push(Alarm::new(AlarmCode::ClockUnconfirmed, doubt));
         }
         alarms
     }
@@ -358,7 +437,7 @@ impl<E: Env> Api<E> {
             alarms.push(Alarm::new(AlarmCode::NoMajority, message));
         } else if clock.verdict == ClockVerdict::Unsure
             && clock.step_ms.is_none()
-            && self.cluster.require_leader().is_ok()
+            && (clock.is_refuted() || self.cluster.require_leader().is_ok())
         {
             let message = "no majority agrees with this node's clock";
             alarms.push(Alarm::new(AlarmCode::ClockUnsure, message));
@@ -382,7 +461,7 @@ impl<E: Env> Api<E> {
 
     /// Returns how many seconds ledger time is ahead of the clock, or 0 if that is within the clock
     /// step limit.
-    fn ledger_time_ahead_s(&self) -> u64 {
+    pub(super) fn ledger_time_ahead_s(&self) -> u64 {
         let ledger_time = self.ledger.applying.borrow().time;
         let ahead_ms = ledger_time.0.saturating_sub(self.cluster.env.wall().0) / 1_000;
         if ahead_ms > self.limits.clock_step_max_ms {
@@ -436,5 +515,12 @@ impl<E: Env> Api<E> {
             .set(count(self.token_files.differing().len()));
         metrics.peers_refused.set(count(reports.refusals().len()));
         metrics.ledger_time_ahead.set(self.ledger_time_ahead_s());
+
+        self.check_start();
+        let raised: Vec<_> = self.alarms().iter().map(|alarm| alarm.code).collect();
+        for code in AlarmCode::ALL {
+            let gauge = metrics.alarm.get_or_create(&[("code", code.as_str())]);
+            gauge.set(u64::from(raised.contains(code)));
+        }
     }
 }

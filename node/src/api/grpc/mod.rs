@@ -33,6 +33,7 @@ mod issue;
 mod keys;
 mod lag;
 mod lost;
+mod notices;
 mod order;
 mod pages;
 mod period;
@@ -47,6 +48,7 @@ mod roles;
 mod rounds;
 mod search;
 mod sign_in;
+mod start_check;
 mod submission;
 mod tenant;
 mod validation;
@@ -57,6 +59,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use candor_ledger::rules::{self, LogState, Outcome};
 use candor_proto::audit_v1::{Acknowledgement, Recorded};
+use candor_proto::backup_state::BackupState;
 use candor_proto::raft_v1::ForwardRequest;
 use candor_proto::{error_domain, error_metadata, header};
 use prost::Message;
@@ -77,6 +80,7 @@ pub(crate) use self::gateways::Gateways;
 pub(crate) use self::health::{SealWatch, TokenFiles};
 use self::proofs::ProofBase;
 pub(crate) use self::rounds::Rounds;
+pub(crate) use self::start_check::StartCheck;
 use self::submission::AppliedOperation;
 use crate::api::access::{call_at, rights_for};
 use crate::api::directory::LocalDirectory;
@@ -130,6 +134,9 @@ pub struct Api<E: Env> {
     /// The members whose token file differs from this node's.
     pub(crate) token_files: TokenFiles,
     pub(crate) seal_watch: SealWatch,
+    pub(crate) start_check: StartCheck,
+    /// What the backup has reported since this node started.
+    pub(crate) backup: parking_lot::Mutex<BackupState>,
     /// The gateways that poll this node.
     pub(crate) gateways: Gateways,
     /// The rounds that exports ask the anchor for.

@@ -11,6 +11,7 @@ use candor_ledger::ids::{NodeId, TreeSize};
 use candor_ledger::note::NoteSignature;
 use candor_ledger::tree::NodeHash;
 use candor_proto::error_domain;
+use candor_proto::header;
 use candor_proto::raft_v1::peer_service_client::PeerServiceClient;
 use candor_proto::raft_v1::{
     CallRequest, ClockRequest, CosignRequest, ForwardRequest, HandshakeRequest, SettleRequest,
@@ -156,7 +157,15 @@ impl<E: Env> Peers<E> {
                 Source::member(node),
                 Lane::Priority,
                 CLOCK_TIMEOUT,
-                |mut client, session| async move { client.clock(ClockRequest { session }).await },
+                |mut client, session| async move {
+                    let response = client.clock(ClockRequest { session }).await?;
+                    // A peer of an earlier release does not say.
+                    let header = response.metadata().get(header::APPLIED_INDEX);
+                    let applied = header.and_then(|value| value.to_str().ok()?.parse().ok());
+                    let now = self.shared.env.monotonic();
+                    self.reports().note_applied(applied.unwrap_or(0), now);
+                    Ok(response)
+                },
             )
             .await;
 

@@ -10,6 +10,7 @@ mod capabilities;
 mod client;
 mod files;
 mod missing_values;
+mod progress;
 mod reports;
 mod service;
 mod sessions;

@@ -5,12 +5,16 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use candor_proto::raft_v1::ClockResponse;
 use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::progress::PeerProgress;
 
 /// Reports by node ID. An unreachable peer has none.
 #[derive(Debug, Default)]
 pub struct Reports {
     responses: Mutex<BTreeMap<u64, ClockResponse>>,
     refusals: Mutex<BTreeMap<u64, String>>,
+    progress: Mutex<PeerProgress>,
 }
 
 // The locks are not poisoned by a panic, but each report is only ever replaced as a whole.
@@ -41,6 +45,20 @@ impl Reports {
     /// Returns the reason for each running peer with which handshakes fail.
     pub fn refusals(&self) -> BTreeMap<u64, String> {
         self.refusals.lock().clone()
+    }
+
+    /// Returns whether a peer answered its last poll.
+    pub(crate) fn has_responded(&self, node: u64) -> bool {
+        self.responses.lock().contains_key(&node)
+    }
+
+    /// Returns the log index that this node should have applied by now, once a peer has responded.
+    pub(crate) fn index_due(&self) -> Option<u64> {
+        self.progress.lock().index_due()
+    }
+
+    pub(super) fn note_applied(&self, index: u64, now: Instant) {
+        self.progress.lock().push(index, now);
     }
 
     pub(super) fn set_response(&self, node: u64, response: Option<ClockResponse>) {

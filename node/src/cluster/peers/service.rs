@@ -6,6 +6,7 @@ use bytes::Bytes;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::rules::RULES_NEWEST;
 use candor_ledger::tree::NodeHash;
+use candor_proto::header;
 use candor_proto::raft_v1::peer_service_server::PeerService;
 use candor_proto::raft_v1::{
     CallRequest, CallResponse, ClockRequest, ClockResponse, CosignRequest, CosignResponse, Differs,
@@ -172,13 +173,16 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
     ) -> Result<Response<ClockResponse>, Status> {
         self.member_request(request, |message| &message.session)?;
         let node = &self.sessions.node;
-        Ok(Response::new(ClockResponse {
+        let mut response = Response::new(ClockResponse {
             wall_us: self.env.system_wall().0,
             cannot_lead: !node.can_lead(),
             rules: RULES_NEWEST,
             members: node.members(),
             tokens_digest: Bytes::copy_from_slice(&node.tokens_digest()),
-        }))
+        });
+        let headers = response.metadata_mut();
+        headers.insert(header::APPLIED_INDEX, node.applied_index().into());
+        Ok(response)
     }
 
     async fn forward(

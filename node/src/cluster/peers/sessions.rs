@@ -69,6 +69,10 @@ pub trait PeerHandler: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Bytes, Status>> + Send;
     /// Checks whether this node would keep leadership if it received it now.
     fn can_lead(&self) -> bool;
+    /// The index of the last log entry that this node has applied.
+    fn applied_index(&self) -> u64 {
+        0
+    }
     /// Applies the log up to an index and writes the marker there.
     fn settle(&self, index: u64) -> impl Future<Output = Result<Settled, Status>> + Send;
 }

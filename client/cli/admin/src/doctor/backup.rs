@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use candor_ledger::time::Micros;
-use candor_services::backup::{self, Location};
+use candor_services::backup::{self, Location, Standing};
 
+use super::nodes::SECOND_WRITER;
 use super::report::{Check, Finding, Status};
 use super::{Installation, age, format_roughly, now};
 
@@ -61,10 +62,8 @@ pub(super) async fn check(
                 ]);
             };
 
-            if ledger_extends_backup(installation, location).await? == Some(false) {
-                let message = format!("{name} is not a backup of this ledger as it is now");
-                let action = "keep it, and back up to a new location: docs/operate/backup.md";
-                return Ok(vec![Check::Backup.failed(message, action)]);
+            if let Some(conflict) = find_conflict(installation, location).await? {
+                return Ok(vec![conflict]);
             }
 
             is_sampled = Some(status.is_checked_in_shares);
@@ -163,13 +162,25 @@ impl Routine {
     }
 }
 
-/// Returns `None` if the backup does not show which its last entry is.
-async fn ledger_extends_backup(
+/// Fails a backup that has another history, or shows a second writer.
+async fn find_conflict(
     installation: &Installation<'_>,
-    name: &str,
-) -> anyhow::Result<Option<bool>> {
+    location: &str,
+) -> anyhow::Result<Option<Finding>> {
     let source = installation.cluster.source()?;
-    backup::is_continued(&Location::open(name, None, false)?, &source).await
+    let root = Location::open(location, None, false)?;
+    if backup::is_continued(&root, &source).await? == Some(false) {
+        let message = format!("`{location}` is not a backup of this ledger as it is now");
+        let action = "keep it, and back up to a new location: docs/operate/backup.md";
+        return Ok(Some(Check::Backup.failed(message, action)));
+    }
+
+    // A directory's own check has asked already.
+    if installation.directory.is_some() {
+        return Ok(None);
+    }
+    let rival = Standing::find(root, &source).await?.rival().await?;
+    Ok(rival.map(|rival| Check::Backup.failed(rival.describe_for_cluster(), SECOND_WRITER)))
 }
 
 /// Returns the times of the newest report that a node has.

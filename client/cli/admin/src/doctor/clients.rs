@@ -1,13 +1,18 @@
-//! The checks of a client configuration: its trust policy, its key ring and its settings.
+//! The checks of a client configuration: its addresses, its trust policy, its key ring and its settings.
+
+use std::time::Duration;
 
 use anyhow::Context as _;
-use candor_client::{Fault, KeyRing};
+use candor_client::{Connection, Fault, KeyRing};
 use candor_ledger::checkpoint::majority;
 use candor_ledger::entry::tenant::Register;
+use futures::future::join_all;
 
-use super::ClientConfig;
 use super::nodes::Nodes;
 use super::report::{Check, Finding};
+use super::{ClientConfig, Installation};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Checks that a client's policy accepts the ledger, and requires a majority of the nodes.
 pub(super) async fn check_policy(
@@ -46,6 +51,53 @@ pub(super) async fn check_policy(
     } else {
         Check::Policy.warning(format!("{message}, which is no majority"), action)
     }])
+}
+
+/// Warns if so many of a client's addresses have left that a failure which the cluster survives
+/// would cut the client off. One address that works may be a load balancer's, and is no fault.
+pub(super) async fn check_endpoints(
+    config: &dyn ClientConfig,
+    installation: &Installation<'_>,
+) -> anyhow::Result<Vec<Finding>> {
+    let file = config.file()?;
+    let status = installation.nodes.newest_status();
+    let members = &status.context("no node responded")?.members;
+    let nodes = || members.iter().filter_map(|member| member.node.as_ref());
+    let cluster = installation.cluster.with_timeout_at_most(PROBE_TIMEOUT);
+
+    let is_member = async |uri: &String| {
+        let address = uri.split_once("://").map_or(&**uri, |(_, rest)| rest);
+        if nodes().any(|node| node.client_address == address.trim_end_matches('/')) {
+            return true;
+        }
+        // A member can have several names.
+        let identify = async { anyhow::Ok(cluster.operator(uri)?.identity().await?.node) };
+        let found = identify.await.ok().flatten();
+        found.is_some_and(|found| nodes().any(|node| node.node_id == found.node_id))
+    };
+    let endpoints = Connection::read(&file)?.endpoints;
+    let are_members = join_all(endpoints.iter().map(is_member)).await;
+    let stale: Vec<_> = endpoints
+        .iter()
+        .zip(are_members)
+        .filter_map(|(uri, is_member)| (!is_member).then_some(uri.as_str()))
+        .collect();
+
+    let voters = members.iter().filter(|member| member.voter).count();
+    let failures_survived = voters.saturating_sub(majority(voters));
+    let remaining = endpoints.len() - stale.len();
+    if stale.is_empty() || remaining > failures_survived {
+        return Ok(Vec::new());
+    }
+
+    let message = format!(
+        "`{}` reaches only {remaining} of {voters} nodes, because no member answers at {}",
+        file.display(),
+        stale.join(", ")
+    );
+    let action = "set `endpoints` to the addresses in `candor cluster status`; clients follow the \
+                  file without a restart";
+    Ok(vec![Check::Nodes.warning(message, action)])
 }
 
 /// Checks that a client has every registered key, and writes with one that is not retired.

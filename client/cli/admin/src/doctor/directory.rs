@@ -94,7 +94,8 @@ impl Directory {
             let message = format!("{problem}, again and again, so no alerts are sent");
             findings.push(Check::Services.failed(message, "read the output of `candor serve`"));
         }
-        if let Some(message) = self.read(LedgerDirectory::CLOCK_UNCONFIRMED) {
+        let step = self.read(LedgerDirectory::CLOCK_UNCONFIRMED);
+        if let Some(message) = step.or_else(|| self.read(LedgerDirectory::START_UNCONFIRMED)) {
             findings.push(if has_retention_schedule(&self.path) {
                 Check::Clocks.warning(message, "see docs/operate/troubleshooting.md, Clocks")
             } else {

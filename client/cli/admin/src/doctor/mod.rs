@@ -132,6 +132,8 @@ impl Installation<'_> {
 
         for client in &self.options.clients {
             let client = client.as_ref();
+            let endpoints = clients::check_endpoints(client, self);
+            checks.push(self.run_check(Check::Nodes, endpoints.boxed_local()));
             let policy = clients::check_policy(client, &self.nodes);
             checks.push(self.run_check(Check::Policy, policy.boxed_local()));
             checks.push(self.run_check(

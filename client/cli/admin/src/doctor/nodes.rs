@@ -24,6 +24,8 @@ const VOTERS_MIN: usize = 3;
 
 const ALARMS: &str = "see docs/operate/monitoring.md, Alarms";
 pub(super) const DAMAGE: &str = "see docs/operate/troubleshooting.md, Damaged files";
+pub(super) const SECOND_WRITER: &str =
+    "see docs/operate/recovery.md, If the old cluster comes back";
 const CLOCKS: &str = "fix time synchronisation (NTP): docs/operate/troubleshooting.md, Clocks";
 const DISKS: &str = "free some space, or enlarge the disk: docs/operate/troubleshooting.md, Disks";
 const UPGRADE: &str = "upgrade the node: docs/operate/upgrades.md";
@@ -283,6 +285,8 @@ fn rate_alarm(code: AlarmCode, message: String) -> Finding {
         AlarmCode::ClockStepped | AlarmCode::ClockUnsure | AlarmCode::LedgerTimeAhead => {
             Check::Clocks.failed(message, CLOCKS)
         }
+        AlarmCode::ClockUnconfirmed => Check::Clocks.warning(message, CLOCKS),
+        AlarmCode::SecondWriter => Check::Backup.failed(message, SECOND_WRITER),
         AlarmCode::DiskFull => Check::Disk.failed(message, DISKS),
         AlarmCode::DiskStalled => Check::Disk.failed(message, inspect_disk),
         AlarmCode::DiskSlow => Check::Disk.warning(message, inspect_disk),
@@ -402,13 +406,14 @@ mod tests {
     }
 
     #[test]
-    fn a_stalled_disk_is_a_failure_and_only_four_alarms_are_warnings() {
+    fn a_stalled_disk_is_a_failure_and_only_five_alarms_are_warnings() {
         let rate = |code| rate_alarm(code, String::new());
         assert_eq!(rate(AlarmCode::DiskStalled).check, Check::Disk);
 
         let warnings = [
             AlarmCode::CatchingUp,
             AlarmCode::CertificateReloadFailed,
+            AlarmCode::ClockUnconfirmed,
             AlarmCode::DiskSlow,
             AlarmCode::TokenFilesDiffer,
         ];

@@ -3,7 +3,7 @@
 //! No other node can tell a wrong clock from a machine that was paused. So the server ignores a step
 //! for a while: an error is usually corrected by then, and has left no mark. After that it dates its
 //! records by the new time. But what is due by a much later time is destroyed only after
-//! `candor cluster accept-clock`.
+//! `candor cluster accept-clock`. The clock at a start is checked by the node, as in a cluster.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use candor_admin::doctor::{clock_remedy, has_retention_schedule};
 use candor_client::LedgerDirectory;
-use candor_ledger::time::Micros;
 use candor_storage::file;
 use tokio::time::Instant;
 
@@ -23,9 +22,6 @@ const DAY_S: u64 = 86_400;
 /// for the steps of a laptop's virtual machine.
 const SMALL_STEP_WAIT: Duration = Duration::from_mins(2);
 const LARGE_STEP_WAIT: Duration = Duration::from_mins(15);
-
-/// A start finds the clock this far ahead of the ledger only after a long holiday, or by an error.
-const PAUSE_DAYS_MAX: u64 = 14;
 
 /// Follows the clock of a running server.
 #[derive(Default)]
@@ -67,17 +63,6 @@ impl ClockWatch {
             candor_runtime::accept_clock();
             *self = Self::default();
         }
-    }
-}
-
-/// Compares the clock with the time of the ledger's last entry, before the next one is dated.
-pub(super) fn check_start(ledger_time: Micros) {
-    let now = candor_runtime::now();
-    let days = now.as_seconds().saturating_sub(ledger_time.as_seconds()) / DAY_S;
-    if days >= PAUSE_DAYS_MAX {
-        ask_for_confirmation(&format!(
-            "at a start, it was {days} days ahead of the last entry"
-        ));
     }
 }
 

@@ -4,11 +4,12 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use candor_client::Connection;
 use candor_ledger::entry::reserved;
 use candor_services::files::read_text;
 use candor_storage::file;
+use toml_edit::{Array, DocumentMut, Item, TomlError, Value};
 
 use super::layout::{
     ADMINISTRATOR_CLIENT, ADMINISTRATOR_TOKEN, ANCHOR_CLIENT, ANCHOR_CONFIG, ANCHOR_TOKEN, CA,
@@ -26,22 +27,27 @@ pub(super) fn write() -> anyhow::Result<()> {
         Some(addresses) if are_free(addresses) => addresses,
         _ => new_addresses()?,
     };
-    let endpoints = format!("[\"https://{client}\"]");
+    let endpoints = Array::from_iter([format!("https://{client}")]);
 
-    let mut node = ConfigText::read_or(NODE_CONFIG, node_template())?;
-    for (key, address) in [("client", client), ("peer", peer), ("http", http)] {
-        node.set("[listen]", key, &format!("\"{address}\""));
-    }
+    let mut node = ConfigFile::read_or(NODE_CONFIG, &node_template())?;
+    node.set("listen.client", client.to_string());
+    node.set("listen.peer", peer.to_string());
+    node.set("listen.http", http.to_string());
     node.save(NODE_CONFIG)?;
 
-    let mut anchor = ConfigText::read_or(ANCHOR_CONFIG, anchor_template())?;
-    anchor.set("[index]", "listen", &format!("\"{index}\""));
+    let mut anchor = ConfigFile::read_or(ANCHOR_CONFIG, &anchor_template())?;
+    anchor.set("index.listen", index.to_string());
     anchor.save(ANCHOR_CONFIG)?;
-    ConfigText::read_or(GATEWAY_CONFIG, gateway_template())?.save(GATEWAY_CONFIG)?;
 
-    let mut owner = ConfigText::read_or(CLIENT_CONFIG, owner_template())?;
-    owner.set("", "endpoints", &endpoints);
-    owner.set("", "index", &format!("\"https://{index}\""));
+    // Only the gateway reads this, so a mistake in it stops nothing else.
+    if !Path::new(GATEWAY_CONFIG).exists() {
+        file::replace(Path::new(GATEWAY_CONFIG), gateway_template())
+            .with_context(|| format!("cannot write `{GATEWAY_CONFIG}`"))?;
+    }
+
+    let mut owner = ConfigFile::read_or(CLIENT_CONFIG, &owner_template())?;
+    owner.set("endpoints", endpoints.clone());
+    owner.set("index", format!("https://{index}"));
     owner.save(CLIENT_CONFIG)?;
 
     // These have the owner's keys and privacy settings, but write under their own names.
@@ -50,7 +56,7 @@ pub(super) fn write() -> anyhow::Result<()> {
         (GATEWAY_CLIENT, GATEWAY_TOKEN),
         (ADMINISTRATOR_CLIENT, ADMINISTRATOR_TOKEN),
     ] {
-        config.set("", "token_file", &format!("\"{token}\""));
+        config.set("token_file", token);
         config.save(name)?;
     }
 
@@ -58,8 +64,8 @@ pub(super) fn write() -> anyhow::Result<()> {
         (OPERATOR_CLIENT, OPERATORS, OPERATOR_TOKEN),
         (ANCHOR_CLIENT, reserved::TENANT, ANCHOR_TOKEN),
     ] {
-        let mut config = ConfigText(client_template(tenant, token));
-        config.set("", "endpoints", &endpoints);
+        let mut config = ConfigFile(client_template(tenant, token).parse()?);
+        config.set("endpoints", endpoints.clone());
         config.save(name)?;
     }
     Ok(())
@@ -67,20 +73,15 @@ pub(super) fn write() -> anyhow::Result<()> {
 
 /// Makes a restored directory use its own `data`. The original may still use another place.
 pub(super) fn keep_data_inside(directory: &Path) -> anyhow::Result<()> {
-    for (name, header, key, folder) in [
-        (NODE_CONFIG, "[node]", "folder", "node"),
-        (GATEWAY_CONFIG, "", "folder", "gateway"),
-        (ANCHOR_CONFIG, "", "state", "anchor"),
+    for (name, key, folder) in [
+        (NODE_CONFIG, "node.folder", "node"),
+        (GATEWAY_CONFIG, "folder", "gateway"),
+        (ANCHOR_CONFIG, "state", "anchor"),
     ] {
-        edit(
-            &directory.join(name),
-            header,
-            key,
-            &format!("\"{DATA}/{folder}\""),
-        )?;
+        edit(&directory.join(name), key, format!("{DATA}/{folder}"))?;
     }
 
-    // Another spelling of the key, or a variable, would lead the recovery to the original.
+    // A variable would lead the recovery to the original.
     let folder = candor_node::process::Settings::read(&directory.join(NODE_CONFIG))?.folder;
     anyhow::ensure!(
         folder == directory.join(NODE_DATA),
@@ -91,13 +92,13 @@ pub(super) fn keep_data_inside(directory: &Path) -> anyhow::Result<()> {
 }
 
 pub(super) fn set_node_id(config: &Path, id: u64) -> anyhow::Result<()> {
-    edit(config, "[node]", "id", &id.to_string())
+    edit(config, "node.id", i64::try_from(id)?)
 }
 
-fn edit(path: &Path, header: &str, key: &str, value: &str) -> anyhow::Result<()> {
-    let mut config = ConfigText(read_text(path)?);
-    config.set(header, key, value);
-    Ok(file::replace(path, config.0)?)
+fn edit(path: &Path, key: &str, value: impl Into<Value>) -> anyhow::Result<()> {
+    let mut config = ConfigFile::read(path)?;
+    config.set(key, value);
+    config.save(path)
 }
 
 /// Returns the keys that the owner has added or changed, for each file that has any. Their values
@@ -171,48 +172,48 @@ fn new_addresses() -> anyhow::Result<Addresses> {
     Ok(addresses)
 }
 
-/// A TOML file as text, so that comments survive a change.
-struct ConfigText(String);
+/// A TOML file whose comments survive a change.
+struct ConfigFile(DocumentMut);
 
-impl ConfigText {
-    fn read_or(name: &str, template: String) -> anyhow::Result<Self> {
+impl ConfigFile {
+    fn read(path: &Path) -> anyhow::Result<Self> {
+        // The error's own text quotes the line, which may hold a secret.
+        let text = read_text(path)?;
+        let document = text.parse().map_err(|error: TomlError| {
+            let before = error.span().and_then(|span| text.get(..span.start));
+            let line = before.unwrap_or_default().matches('\n').count() + 1;
+            anyhow!("`{}`, line {line}: {}", path.display(), error.message())
+        });
+        document.map(Self)
+    }
+
+    fn read_or(name: &str, template: &str) -> anyhow::Result<Self> {
         let path = Path::new(name);
         if path.exists() {
-            return read_text(path).map(Self);
+            return Self::read(path);
         }
-        Ok(Self(template))
+        Ok(Self(template.parse()?))
     }
 
-    /// Replaces the value of a key, if the table has that key. The top level's header is empty.
-    fn set(&mut self, header: &str, key: &str, value: &str) {
-        let mut changed = Vec::new();
-        let mut is_in_table = header.is_empty();
-        let mut lines = self.0.lines();
-        while let Some(line) = lines.next() {
-            if line.trim_start().starts_with('[') {
-                is_in_table = !header.is_empty() && line.trim_start().starts_with(header);
-            }
-
-            match line.split_once('=') {
-                Some((name, old)) if is_in_table && name.trim() == key => {
-                    changed.push(format!("{key} = {value}\n"));
-                    // A formatter may have spread a list over several lines.
-                    if old.trim_start().starts_with('[') && !old.contains(']') {
-                        lines.find(|line| line.contains(']'));
-                    }
-                }
-                _ => changed.push(format!("{line}\n")),
-            }
+    /// Replaces the value of a key such as `listen.peer`, if the file has that key.
+    fn set(&mut self, key: &str, value: impl Into<Value>) {
+        let item = key.split('.').try_fold(self.0.as_item_mut(), |item, part| {
+            item.as_table_like_mut()?.get_mut(part)
+        });
+        if let Some(stored) = item.and_then(Item::as_value_mut) {
+            let decor = stored.decor().clone();
+            *stored = value.into();
+            *stored.decor_mut() = decor;
         }
-        self.0 = changed.concat();
     }
 
-    fn save(&self, name: &str) -> anyhow::Result<()> {
-        let path = Path::new(name);
-        if read_text(path).is_ok_and(|text| text == self.0) {
+    fn save(&self, path: impl AsRef<Path>) -> anyhow::Result<()> {
+        let path = path.as_ref();
+        let text = self.0.to_string();
+        if read_text(path).is_ok_and(|stored| stored == text) {
             return Ok(());
         }
-        file::replace(path, &self.0).with_context(|| format!("cannot write `{name}`"))
+        file::replace(path, text).with_context(|| format!("cannot write `{}`", path.display()))
     }
 }
 

@@ -21,7 +21,7 @@ use candor_storage::file::{self, AtomicWrite};
 
 use super::node::{self, Node};
 use super::writing::{self, Mode};
-use super::{clock, configs, credentials, handover, host, keys, layout, locks, paths};
+use super::{configs, credentials, handover, host, keys, layout, locks, paths};
 
 /// The arguments of `candor restore`.
 pub struct RestoreOptions {
@@ -84,7 +84,6 @@ pub async fn restore(options: &RestoreOptions, progress: Progress<'_>) -> anyhow
     let sources = (source, damaged.as_deref());
     let (files, mut restored) = build_with_any(sets, sources, options, progress).await?;
     install(&files, damaged.as_deref())?;
-    clock::check_start(restored.backup.sealed.unwrap_or_default());
 
     // A directory that takes its own place is no copy for practice.
     let size = restored.backup.entries.to_string();

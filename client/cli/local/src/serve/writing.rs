@@ -8,9 +8,6 @@ use std::{fs, io};
 use candor_admin::init::quoted;
 use candor_client::LedgerDirectory;
 use candor_client::operator::AlarmCode;
-use candor_ledger::checkpoint::Checkpoint;
-use candor_ledger::note::Note;
-use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_services::anchor::{self, Destination, DirectoryBackup};
 use candor_services::backup::keys::Owner;
@@ -18,7 +15,7 @@ use candor_services::backup::{self, DirectoryId, Location, Rival};
 use candor_storage::file;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::clock::{self, ClockWatch};
+use super::clock::ClockWatch;
 use super::fence::{self, Fence};
 use super::node::Node;
 use super::{backup_location, keys, layout, warn};
@@ -66,11 +63,6 @@ pub(super) async fn decide(node: &Node) -> anyhow::Result<()> {
     if let Ok(location) = fs::read_to_string(layout::BEHIND) {
         node.gate.refuse(describe_behind(&location)?);
         return Ok(());
-    }
-
-    // The first start has no checkpoint yet.
-    if let Ok(time) = sealed_time(node).await {
-        clock::check_start(time);
     }
 
     if is_copy() {
@@ -122,11 +114,6 @@ async fn reach_backup() -> anyhow::Result<()> {
         root.storage().read("probe").await?;
     }
     Ok(())
-}
-
-async fn sealed_time(node: &Node) -> anyhow::Result<Micros> {
-    let newest = Note::parse(&node.cluster.source()?.existing_note().await?)?;
-    Ok(Checkpoint::parse(&newest.text)?.sealed)
 }
 
 /// Returns whether the last writer was killed, or could not finish its backup. A copy leaves that to

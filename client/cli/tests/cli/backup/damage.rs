@@ -195,7 +195,11 @@ async fn an_older_generation_is_restored_without_what_was_erased_since() {
     // Without a cluster to repair it from, damage to a generation leaves the earlier ones.
     let file = files(&root.join("copy/entries")).into_iter().max().unwrap();
     fs::remove_file(file).unwrap();
-    refused(root, "backup restore --from copy --folder x --trust policy");
+    let mended = run(root, "backup restore --from copy --folder x --trust policy");
+    assert!(
+        mended.contains("is missing") && mended.contains("are lost"),
+        "{mended}"
+    );
     assert!(restore(root, " --generation 2") < newest);
     assert_eq!([0, 3, 4].map(restored), [false, true, false]);
 

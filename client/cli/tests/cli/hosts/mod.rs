@@ -157,6 +157,20 @@ fn the_documented_cluster_survives_a_lost_host_and_scales_to_five_nodes_and_back
     let end = Arc::new(AtomicBool::new(false));
     let storing = store(&network, &end);
 
+    // A rollout with a wrong key stops at the first node, and the next one mends that.
+    let nodes = [1, 2, 3].map(host).join(" ");
+    let log_key = "deployment/hosts/node-1.example.net/node/log.key";
+    let stopped = network.run(&format!(
+        "{deploy}mv {log_key} right.key
+        candor ops keys generate --origin $(candor cluster status --output json |
+            python3 -c 'import json, sys; print(json.load(sys.stdin)[\"origin\"])') --out {log_key}
+        deploy {nodes} 2>&1 || echo stopped"
+    ));
+    assert!(stopped.contains("do not match the ledger"), "{stopped}");
+    assert_eq!(stopped.matches("is started").count(), 1, "{stopped}");
+    let mended = network.run(&format!("{deploy}mv right.key {log_key}\ndeploy {nodes}"));
+    assert_eq!(mended.matches("the node is ready").count(), 3, "{mended}");
+
     let replace = documented("candor ops init --replace node-2.example.net=node-4.example.net");
     let grow = documented("candor ops init node-4.example.net");
     let add = documented("candor cluster add node-4.example.net:7401");

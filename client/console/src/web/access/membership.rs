@@ -44,6 +44,8 @@ pub(in crate::web) struct Membership {
 struct Access {
     roles: BTreeSet<Role>,
     rights: Vec<&'static str>,
+    /// Whether the user has only these roles, as an invited person does.
+    is_limited: bool,
 }
 
 /// The recent tokens, by actor.
@@ -116,11 +118,22 @@ impl Access {
         let own = || mapping.groups.iter().filter(is_member);
         own().next()?;
 
-        let roles = roles_of(own());
+        // A limited group takes no right to erase that another group of the same user gives.
+        let unlimited = roles_of(own().filter(|group| !group.limited));
+        let is_limited = own().any(|group| group.limited) && right_for(&unlimited) != Some("write");
+        let mut roles = roles_of(own());
+        if is_limited && own().any(|group| group.erases) {
+            roles.insert(Role::Erase);
+        }
+
         let reads_contents = own().any(|group| group.contents);
         let mut rights = vec![if reads_contents { "audit" } else { "entries" }];
         rights.extend(right_for(&roles));
-        Some(Self { roles, rights })
+        Some(Self {
+            roles,
+            rights,
+            is_limited,
+        })
     }
 }
 
@@ -144,7 +157,14 @@ pub(in crate::web) async fn update_roles(
     let none = BTreeSet::new();
     let wanted = membership.map_or(&none, |membership| &membership.access.roles);
 
+    // The mark comes first and goes last, so that no right is wider in between.
+    let is_marked = roles.holds(actor, Role::Invited, NOW);
+    let is_limited = membership.map_or(is_marked, |membership| membership.access.is_limited);
     let mut changes = Vec::new();
+    if is_limited && !is_marked {
+        changes.push(RoleChange::grant(Role::Invited, actor));
+    }
+
     for tenure in roles.tenures() {
         let is_held = tenure.holder == actor && tenure.revoked.is_none();
         let follows_groups = mapped.contains(&tenure.role) || tenure.granted.actor == own.actor;
@@ -156,6 +176,9 @@ pub(in crate::web) async fn update_roles(
         .iter()
         .filter(|role| !roles.holds(actor, **role, NOW));
     changes.extend(missing.map(|role| RoleChange::grant(*role, actor)));
+    if is_marked && !is_limited {
+        changes.push(RoleChange::revoke(Role::Invited, actor));
+    }
 
     for change in &changes {
         console.change_role(change).await?;
@@ -206,6 +229,35 @@ mod tests {
     use candor_ledger::fingerprint::name_problem;
 
     use super::*;
+
+    #[test]
+    fn a_limited_group_erases_only_if_it_says_so_and_takes_nothing_from_an_earlier_group() {
+        let group = |name: &str, limited, erases| Group {
+            name: name.to_owned(),
+            roles: vec!["resolve".to_owned()],
+            contents: true,
+            limited,
+            erases,
+        };
+        let groups = vec![
+            group("earlier", false, false),
+            group("officers", true, true),
+            group("triage", true, false),
+        ];
+        let mapping = SignIn { groups };
+
+        for (names, is_limited, has_erase_role) in [
+            (&["triage"][..], true, false),
+            (&["officers", "triage"], true, true),
+            (&["earlier"], false, false),
+            (&["earlier", "triage"], false, false),
+        ] {
+            let names: Vec<_> = names.iter().copied().map(str::to_owned).collect();
+            let found = Access::of(&mapping, &names)
+                .map(|access| (access.is_limited, access.roles.contains(&Role::Erase)));
+            assert_eq!(found, Some((is_limited, has_erase_role)), "{names:?}");
+        }
+    }
 
     #[test]
     fn every_subject_gets_a_valid_actor_of_its_own() {

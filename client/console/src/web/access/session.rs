@@ -13,6 +13,7 @@ use axum::extract::{FromRequestParts, Query, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
+use candor_client::internal::{Followed, following};
 use candor_client::{Caller, Client, ClientBuilder, Config, Connection};
 use candor_ledger::digest::sha256_parts;
 use parking_lot::Mutex;
@@ -206,6 +207,7 @@ pub(in crate::web) async fn client(console: &Console, token: &str) -> anyhow::Re
     };
     let builder = ClientBuilder::from(user_config)
         .privacy_policy(candor_client::read_privacy_policy(config)?);
+    let builder = following(builder, config, Followed::Endpoints);
     let client = match Connection::read(config)?.tls {
         Some(files) => builder.tls(files).build()?,
         None => builder.build()?,

@@ -115,7 +115,7 @@ pub(in crate::web) async fn discard_expired(console: Arc<Console>) {
         for (path, mut invitation) in files(&console.folder) {
             if !invitation.has_expired()
                 || invitation.token.is_empty()
-                || console.clock_doubt().is_some()
+                || console.clock_doubt().await.is_some()
             {
                 continue;
             }

@@ -127,6 +127,8 @@ fn set_group(sign_in: &mut SignIn, form: &Fields) {
         name: form.get("name").to_owned(),
         roles: form.all("role").to_vec(),
         contents: form.has("contents"),
+        limited: form.has("limited"),
+        erases: form.has("erases"),
     };
     put_or_remove(&mut sign_in.groups, group, |group| group.name.clone(), form);
 }

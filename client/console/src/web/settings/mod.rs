@@ -253,11 +253,18 @@ pub(super) fn describe_role(role: Role) -> &'static str {
 
 fn describe_roles(group: &Group) -> String {
     let roles = group.roles.iter().filter_map(|name| Role::named(name));
-    let roles: Vec<_> = roles.map(describe_role).collect();
+    let mut roles: Vec<_> = roles.map(describe_role).collect();
+    roles.extend(group.erases.then_some("Erase contents"));
     if roles.is_empty() {
         return "Only read".to_owned();
     }
-    roles.join(", ")
+
+    let limit = if group.limited {
+        ", and nothing else"
+    } else {
+        ""
+    };
+    roles.join(", ") + limit
 }
 
 /// Lists each role's name and description.

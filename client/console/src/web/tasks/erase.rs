@@ -131,9 +131,10 @@ pub(super) async fn confirm(
         }
 
         let target = ErasureTarget::Person(&person);
-        let erasure = client
+        let mut erasure = client
             .run_reviewed_erasure(target, &review, &reason, &approver)
             .await?;
+        candor_client::internal::wait_for_backup(&client, &mut erasure).await;
         Box::pin(early_erasure::resolve(&client, &rules, &reason)).await;
         Ok(describe_erasure(&erasure, &client))
     };

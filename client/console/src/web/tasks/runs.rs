@@ -363,7 +363,7 @@ async fn run_if_due(console: &Arc<Console>) -> anyhow::Result<()> {
         return Ok(());
     }
 
-    if let Some(doubt) = console.clock_doubt() {
+    if let Some(doubt) = console.clock_doubt().await {
         bail!(doubt);
     }
     // A ledger that is in use is sealed at least every few minutes.

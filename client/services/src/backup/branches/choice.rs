@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use candor_ledger::entry::{Body, Entry, MemberChange};
 use candor_ledger::policy::Policy;
 use candor_ledger::recovery::Recoveries;
@@ -55,6 +55,13 @@ impl Branches {
             (Some(name), _) => self.named(name)?,
             (None, Some(branch)) => branch,
             (None, None) if accepted.is_empty() => {
+                ensure!(
+                    !self.rejected.contains(&own.name),
+                    "the policy proves the branch `{}`, but another one was chosen to continue the \
+                     ledger. Pass that one's policy, or insist with `--branch NAME`:{}",
+                    own.name,
+                    self.choices()
+                );
                 self.require_no_successor(own, policy).await?;
                 self.require_none_missing_after(own)?;
                 own

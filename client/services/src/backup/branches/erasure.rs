@@ -1,9 +1,8 @@
 //! Carries a branch's erasures and expiries to the other branches, which hold copies of its data.
 //!
-//! A restored directory reaches all of them, because its first erasure has made it their successor.
-//! Any other ledger may be a copy for practice, so it leaves alone an older branch that has grown since
-//! its own began. If a branch's ledger is chosen after all, its next run copies what it lacks from its
-//! nodes again.
+//! A branch that is in use beside this one is left alone until the owner chooses, because either may
+//! be a copy for practice. If a branch that was reached is chosen after all, its next run copies what it
+//! lacks from its nodes again.
 //!
 //! ```text
 //! reached/NAME   in a branch: how many entries of the branch NAME were applied to it
@@ -36,44 +35,77 @@ struct Deletions {
     has_expiry: bool,
 }
 
-/// Applies the published generation of the branch `name`. Returns the branches that may keep
-/// something, each with the reason.
+/// The branches that may keep something.
+#[derive(Default)]
+pub(in crate::backup) struct Unreached {
+    /// Those that could not be changed, each with the reason.
+    pub(in crate::backup) failed: Vec<(String, String)>,
+    /// Those that are in use too.
+    pub(in crate::backup) contested: Vec<String>,
+}
+
+/// Applies the published generation of the branch `name`.
 pub(in crate::backup) async fn reach_others(
     root: &Location,
     name: &str,
     manifest: &Manifest,
-) -> anyhow::Result<Vec<(String, String)>> {
+) -> anyhow::Result<Unreached> {
     let branches = Branches::read(root).await?;
     let own = branches.named(name)?;
 
-    let mut retained = Vec::new();
+    let mut unreached = Unreached::default();
     if branches.rejected.contains(name) {
-        return Ok(retained);
+        return Ok(unreached);
     }
 
-    for other in branches.all() {
-        let is_reached = own.may_succeed
-            || branches.rejected.contains(&other.name)
-            || other.began() > own.began()
-            || other.ended_before(own);
-        if other.name != own.name
-            && is_reached
-            && let Err(error) = Box::pin(reach(own, manifest, other)).await
-        {
-            retained.push((format!("the branch `{}`", other.name), format!("{error:#}")));
+    for other in branches.all().filter(|other| other.name != name) {
+        let place = format!("the branch `{}`", other.name);
+        let is_rejected = branches.rejected.contains(&other.name);
+        let attempt = async {
+            if is_rejected || !other.is_in_use_beside(own).await? {
+                return reach(own, manifest, other).await;
+            }
+
+            let parted = own.parted_at().max(other.parted_at());
+            let first = other.reached_by(own).await?.max(parted);
+            let deletions = Deletions::find(&own.location, manifest, first).await?;
+            if !deletions.is_empty() {
+                unreached.contested.push(place.clone());
+            }
+            Ok(())
+        };
+        if let Err(error) = Box::pin(attempt).await {
+            unreached.failed.push((place, format!("{error:#}")));
         }
     }
-    Ok(retained)
+    Ok(unreached)
+}
+
+impl Branch {
+    async fn is_in_use_beside(&self, other: &Self) -> anyhow::Result<bool> {
+        if self.began() > other.began() {
+            self.is_successor().await
+        } else {
+            self.went_on_beside(other).await
+        }
+    }
+
+    /// Returns how many entries of the other branch were applied to this one.
+    pub(super) async fn reached_by(&self, other: &Self) -> anyhow::Result<u64> {
+        let stored = self.location.storage.read(&progress_file(other)).await?;
+        let text = String::from_utf8_lossy(&stored.unwrap_or_default()).into_owned();
+        Ok(text.parse().unwrap_or(0))
+    }
+}
+
+fn progress_file(source: &Branch) -> String {
+    format!("reached/{}", source.name)
 }
 
 async fn reach(own: &Branch, manifest: &Manifest, other: &Branch) -> anyhow::Result<()> {
-    let storage = &other.location.storage;
-    let progress = format!("reached/{}", own.name);
-    let stored = storage.read(&progress).await?.unwrap_or_default();
-    let first = String::from_utf8_lossy(&stored).parse().unwrap_or(0);
-
+    let first = other.reached_by(own).await?;
     let deletions = Deletions::find(&own.location, manifest, first).await?;
-    if deletions.has_expiry || !deletions.erased.is_empty() {
+    if !deletions.is_empty() {
         if let Some(problem) = &other.problem {
             bail!("{problem}");
         }
@@ -85,12 +117,17 @@ async fn reach(own: &Branch, manifest: &Manifest, other: &Branch) -> anyhow::Res
         }
         values_removed?;
     }
-    storage
-        .write(&progress, manifest.size.to_string().into())
-        .await
+
+    let progress = manifest.size.to_string().into();
+    let storage = &other.location.storage;
+    storage.write(&progress_file(own), progress).await
 }
 
 impl Deletions {
+    fn is_empty(&self) -> bool {
+        self.erased.is_empty() && !self.has_expiry
+    }
+
     async fn find(location: &Location, manifest: &Manifest, first: u64) -> anyhow::Result<Self> {
         let mut found = Self::default();
         let mut reader = EntryReader::new(location, &manifest.entries, first..manifest.size);

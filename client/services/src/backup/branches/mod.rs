@@ -4,6 +4,7 @@
 //! manifest, entries/, ...   the first branch, `main`
 //! branch-NAME/              a later one, which is a complete backup too
 //! branches/NAME             the receipts of its changes of members and keys, as a JSON list
+//! branches-restored/NAME    its first change makes it the successor of the earlier branches
 //! ```
 //!
 //! NAME comes from the entry of the ledger's newest restore, so a writer finds its branch by itself.
@@ -36,6 +37,7 @@ pub(super) mod writer;
 
 const MAIN: &str = "main";
 const LIST: &str = "branches";
+const RESTORED: &str = "branches-restored";
 const FOLDER_PREFIX: &str = "branch-";
 
 /// The branches of a backup, oldest first.
@@ -59,7 +61,8 @@ pub struct Branch {
     end: Option<ParsedCheckpoint>,
     /// Why it cannot be read.
     problem: Option<String>,
-    /// Whether its first change makes it a successor. A cluster's or that of release 0.4.0 does not.
+    /// Whether its first change makes it a successor. That of release 0.4.0 does not, nor a cluster's
+    /// of 0.5.0.
     may_succeed: bool,
 }
 
@@ -135,7 +138,9 @@ impl Branches {
 
         let line = |branch: &Branch| {
             let mark = if branch.name == used.name { '*' } else { ' ' };
-            format!("{mark} {branch}")
+            let is_ended = self.rejected.contains(&branch.name);
+            let remark = if is_ended { " (ended by a choice)" } else { "" };
+            format!("{mark} {branch}{remark}")
         };
         let lines: Vec<_> = self.all().map(line).collect();
         Some(format!(
@@ -161,8 +166,14 @@ impl Branch {
         if self.name != MAIN {
             let file = format!("{LIST}/{}", self.name);
             self.changes = root.read(&file, |bytes| decode_changes(&bytes)).await?;
+
+            // Release 0.5.0 noted it only in the file that identifies a directory.
             let writer = Writer::of(&self.location).await?;
-            self.may_succeed = writer.is_some_and(|writer| writer.is_restored);
+            let marker = root
+                .storage
+                .len(&format!("{RESTORED}/{}", self.name))
+                .await?;
+            self.may_succeed = marker.is_some() || writer.is_some_and(|writer| writer.is_restored);
         }
         self.end = ends_of(&self.location, &self.manifest().await?)
             .await?
@@ -203,6 +214,20 @@ impl Branch {
     /// Returns whether nothing was added to it since the other began, as after a real loss.
     fn ended_before(&self, other: &Self) -> bool {
         self.sealed() <= other.began()
+    }
+
+    /// Returns the position of its restore, before which it has the entries of its parent.
+    fn parted_at(&self) -> u64 {
+        last_restore(&self.changes).map_or(0, |restore| restore.seq.0)
+    }
+
+    /// Returns whether it was in use, and went on after the other began.
+    async fn went_on_beside(&self, other: &Self) -> anyhow::Result<bool> {
+        Ok(!self.ended_before(other) && self.was_used().await?)
+    }
+
+    async fn is_successor(&self) -> anyhow::Result<bool> {
+        Ok(self.may_succeed && self.was_used().await?)
     }
 
     /// Returns whether anybody recorded or erased anything since its restore.

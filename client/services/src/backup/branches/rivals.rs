@@ -1,11 +1,12 @@
-//! Finds out whether two directories continue one ledger, and stores their owner's choice.
+//! Finds out whether two directories or clusters continue one ledger, and stores their owner's choice.
 //!
-//! Machine A fails, and its ledger is restored on B. With the first change that a user makes there,
-//! B's branch becomes the *successor* of A's. If A boots again, it finds that successor, stops, and
-//! leaves a note by which B learns of it. The owner then chooses one, which ends the other for good.
+//! Site A fails, and its ledger is restored at B. With the first change that a user makes there, B's
+//! branch becomes the *successor* of A's. If A boots again, it finds that successor, and leaves a note
+//! by which B learns of it. A directory then stops, and a cluster raises an alarm. The owner chooses
+//! one, which ends the other for good.
 //!
 //! ```text
-//! returned/NAME   the directory of the branch NAME has found a successor
+//! returned/NAME   the writer of the branch NAME has found a successor
 //! choice          the branches that the owner has decided against, as a JSON list
 //! ```
 
@@ -25,32 +26,58 @@ use crate::backup::location::Location;
 const CHOICE: &str = "choice";
 const RETURNED: &str = "returned";
 
-/// Another directory that continues the same ledger, by the description of its branch.
+/// Another directory or cluster that continues the same ledger, by the description of its branch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rival {
-    /// The owner has chosen another directory.
+    /// The owner has chosen another one.
     Chosen,
     /// A later restore is in use.
     Successor(String),
-    /// A directory that this one has replaced is running again.
+    /// One that this one has replaced is running again.
     Predecessor(String),
 }
 
-/// A directory's own branch in a backup.
+/// A writer's own branch in a backup.
 pub struct Standing {
     root: Location,
     own: String,
 }
 
+impl Rival {
+    /// Says which other cluster continues the same ledger, and what to do.
+    pub fn describe_for_cluster(&self) -> String {
+        const CHOOSE: &str = "Stop the wrong one, and run `candor backup choose LOCATION` with the \
+                              configuration of the right one";
+        match self {
+            Self::Chosen => "another cluster was chosen to continue the ledger: stop this one for \
+                             good, or reverse that with `candor backup choose LOCATION`"
+                .to_owned(),
+            Self::Successor(branch) => format!(
+                "the ledger was restored elsewhere, and has been changed there, in {branch}. {CHOOSE}"
+            ),
+            Self::Predecessor(branch) => {
+                format!("the cluster that this one has replaced is back, with {branch}. {CHOOSE}")
+            }
+        }
+    }
+}
+
 impl Standing {
-    /// Finds the branch of the directory behind `cluster`.
+    pub(in crate::backup) fn of(root: &Location, own: &str) -> anyhow::Result<Self> {
+        Ok(Self {
+            root: root.branch(None, false)?,
+            own: own.to_owned(),
+        })
+    }
+
+    /// Finds the branch of a directory or a cluster.
     #[compiled_once]
     pub async fn find(root: Location, cluster: &Source) -> anyhow::Result<Self> {
         let own = OwnBranch::find(&root, cluster).await?.name;
         Ok(Self { root, own })
     }
 
-    /// Returns the directory's rival, if it has one.
+    /// Returns the rival, if there is one.
     #[compiled_once]
     pub async fn rival(&self) -> anyhow::Result<Option<Rival>> {
         let branches = Branches::read(&self.root).await?;
@@ -97,7 +124,7 @@ impl Standing {
         Ok(rival)
     }
 
-    /// Decides for this directory, and against all other branches. Returns those that were rivals.
+    /// Decides for this branch, and against all other branches. Returns those that were rivals.
     #[compiled_once]
     pub async fn choose(&self) -> anyhow::Result<Vec<String>> {
         let mut branches = Branches::read(&self.root).await?;
@@ -140,7 +167,7 @@ impl Branches {
             let is_rival = if other.began() > own.began() {
                 other.is_successor().await?
             } else {
-                let went_on = !other.ended_before(own) && other.was_used().await?;
+                let went_on = other.went_on_beside(own).await?;
                 (went_on || returned.contains(&other.name)) && own.is_successor().await?
             };
             if is_rival {
@@ -152,17 +179,14 @@ impl Branches {
 }
 
 impl Branch {
-    async fn is_successor(&self) -> anyhow::Result<bool> {
-        Ok(self.may_succeed && self.was_used().await?)
-    }
-
     fn describe(&self) -> String {
         format!("the branch `{}` ({})", self.name, self.extent())
     }
 }
 
-/// Returns what the rivals of a branch have erased since they parted. The nodes of this one still
-/// have it, and must not put it back into the backup.
+/// Returns what the rivals of a branch have erased from it since they parted. Its nodes still have
+/// that, and must not put it back. An erasure that has not reached it, such as one for practice beside
+/// the running ledger, must not keep anything out of the real backup.
 pub(in crate::backup) async fn erased_by_rivals(
     root: &Location,
     name: &str,
@@ -178,9 +202,11 @@ pub(in crate::backup) async fn erased_by_rivals(
         .filter_map(|branch| last_restore(&branch.changes));
     let parted = restores.map(|restore| restore.seq.0).min().unwrap_or(0);
     for rival in branches.rivals_of(root, own).await? {
+        let reached = own.reached_by(rival).await?;
         let mut history = History::from(&rival.location, &rival.manifest().await?, parted).await?;
         while let Some(line) = history.next().await? {
             if let Ok(entry) = Entry::parse(&line)
+                && entry.seq.0 < reached
                 && !is_by_recovery(&entry)
                 && let Body::Erase(erase) = entry.body
             {

@@ -4,7 +4,7 @@ use candor_client::Source;
 use candor_ledger::receipt::Receipt;
 use candor_macros::compiled_once;
 
-use super::{Branches, LIST, MAIN, encode_changes, folder, last_restore, name_of, names};
+use super::{Branches, LIST, MAIN, RESTORED, encode_changes, folder, last_restore, name_of, names};
 use crate::backup::checkpoints::ParsedCheckpoint;
 use crate::backup::continuity::{OtherHistory, ends_of, has_last_entries, have_common_node};
 use crate::backup::location::Location;
@@ -86,7 +86,13 @@ impl OwnBranch {
         if self.name == MAIN {
             return Ok(());
         }
+
+        // A branch that an earlier release began keeps its rule.
         let file = format!("{LIST}/{}", self.name);
+        if root.storage.len(&file).await?.is_none() {
+            let marker = format!("{RESTORED}/{}", self.name);
+            root.storage.write(&marker, "\n".into()).await?;
+        }
         root.storage
             .write(&file, encode_changes(&self.changes)?.into())
             .await

@@ -5,10 +5,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use bytes::Bytes;
+use candor_client::internal::report_backup;
 use candor_client::{Config, Environment, Source, TlsFiles};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
+use candor_proto::backup_state::BackupState;
 
 use crate::backup::Status;
 use crate::backup::checkpoints::ParsedCheckpoint;
@@ -150,12 +152,10 @@ impl Cluster {
     }
 
     /// Tells the nodes of the backup, for their metrics. Returns a warning if none took it.
-    pub(super) async fn report(&self, status: Status) -> Option<String> {
-        let error = self
-            .0
-            .report_backup(status.created?, status.verified, status.rehearsed)
-            .await
-            .err()?;
+    pub(super) async fn report(&self, status: Status, state: &BackupState) -> Option<String> {
+        let created = status.created?;
+        let report = report_backup(&self.0, created, status.verified, status.rehearsed, state);
+        let error = report.await.err()?;
         Some(format!(
             "no node took the report for its metrics, which those of 0.1.0 cannot: {error}"
         ))

@@ -18,13 +18,14 @@ use candor_client::{Config, TlsFiles};
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
+use candor_proto::backup_state::BackupState;
 use candor_storage::Storage;
 
 use self::cluster::{CALL_TIMEOUT, Cluster};
 use self::schedule::DueCheck;
 use super::audit::{Audit, AuditSummary, NotProved};
 use super::branches::erasure::reach_others;
-use super::branches::rivals::erased_by_rivals;
+use super::branches::rivals::{Rival, Standing, erased_by_rivals};
 use super::branches::writer::OwnBranch;
 use super::checkpoints::thin;
 use super::continuity::require_continued;
@@ -211,6 +212,36 @@ pub(super) async fn create_for(
             _ => return Err(error),
         }
     }
+}
+
+/// Makes a cluster the one that continues its ledger. Returns the rivals that this ends.
+#[doc(hidden)]
+#[compiled_once(not_send)]
+pub async fn choose_cluster(
+    settings: &Config,
+    tls: Option<TlsFiles>,
+    root: &Location,
+) -> anyhow::Result<Vec<String>> {
+    let cluster = Cluster::connect(settings, tls, CALL_TIMEOUT)?;
+    let branch = OwnBranch::find(root, &cluster.0).await?;
+    let rivals = Standing::of(root, &branch.name)?.choose().await?;
+
+    // This ends the nodes' alarm at once. If the token may not report, the next run does.
+    if let Ok(own) = branch.open(root, false)
+        && let Ok(Some(status)) = super::status(&own.storage).await
+    {
+        let state = BackupState {
+            second_writer: Some(describe_rival(None)),
+            ..BackupState::default()
+        };
+        cluster.report(status, &state).await;
+    }
+    Ok(rivals)
+}
+
+/// Returns the text of [`BackupState::second_writer`].
+pub(super) fn describe_rival(rival: Option<&Rival>) -> String {
+    rival.map(Rival::describe_for_cluster).unwrap_or_default()
 }
 
 /// Reads the status of the cluster's own branch.
@@ -442,7 +473,13 @@ impl<'a> Run<'a> {
             });
         }
 
-        let warning = context.cluster.report(self.manifest.status()).await;
+        let rival = Standing::of(context.root, context.branch)?.poll().await;
+        let state = BackupState {
+            entries: Some(generation.entries),
+            is_continuous: context.is_continuous,
+            second_writer: rival.ok().map(|rival| describe_rival(rival.as_ref())),
+        };
+        let warning = context.cluster.report(self.manifest.status(), &state).await;
         self.warnings.extend(warning);
         self.warnings.dedup();
 
@@ -492,8 +529,15 @@ impl<'a> Run<'a> {
         #[cfg(feature = "server")]
         keys::remove_before(context.location, self.keys).await?;
 
-        for (branch, reason) in reach_others(context.root, context.branch, &self.manifest).await? {
+        let unreached = reach_others(context.root, context.branch, &self.manifest).await?;
+        for (branch, reason) in unreached.failed {
             self.report_retained(&branch, &reason);
+        }
+        for branch in unreached.contested {
+            self.warnings.push(format!(
+                "erased contents or expired entries remain in {branch}, because it is in use too: \
+                 run `candor backup choose` for the one that continues the ledger"
+            ));
         }
         Ok(())
     }

@@ -188,7 +188,7 @@ fn scratch_parent(options: &Options) -> std::path::PathBuf {
 
 #[cfg(feature = "server")]
 async fn rehearse(context: Context<'_>) -> anyhow::Result<()> {
-    use crate::backup::restore::{RestoreRequest, restore_as_drill};
+    use crate::backup::restore::{self, RestoreRequest};
     use crate::backup::scratch::Scratch;
 
     let scratch = Scratch::create(&scratch_parent(context.options))?;
@@ -197,7 +197,7 @@ async fn rehearse(context: Context<'_>) -> anyhow::Result<()> {
         generation: None,
         reapply_from: &[],
     };
-    restore_as_drill(context.location, context.policy, request, context.progress).await?;
+    restore::rehearse(context.location, context.policy, request, context.progress).await?;
     Ok(())
 }
 

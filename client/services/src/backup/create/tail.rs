@@ -7,11 +7,13 @@ use candor_client::{Config, TlsFiles};
 use candor_ledger::ids::Seq;
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
+use candor_proto::backup_state::BackupState;
 
 use super::cluster::Cluster;
 use super::values::distinct;
 use crate::backup::Status;
 use crate::backup::audit::{Audit, AuditSummary};
+use crate::backup::branches::rivals::Standing;
 use crate::backup::branches::writer::OwnBranch;
 use crate::backup::checkpoints::ParsedCheckpoint;
 use crate::backup::continuity::{OtherHistory, require_continued};
@@ -45,6 +47,7 @@ pub(in crate::backup) struct NeedsGeneration(&'static str);
 /// The end of a backup, and the cluster that continues it.
 pub(in crate::backup) struct TailWriter<'a> {
     location: Location,
+    pub(in crate::backup) standing: Standing,
     owner: Option<&'a Owner>,
     cluster: Cluster,
     policy: Policy,
@@ -74,7 +77,8 @@ impl<'a> TailWriter<'a> {
     ) -> anyhow::Result<Self> {
         let cluster = Cluster::connect(settings, tls, CALL_TIMEOUT)?;
         let policy = Policy::parse(&settings.policy)?.without_witnessed();
-        let branch = OwnBranch::find(root, &cluster.0).await?.open(root, true)?;
+        let own = OwnBranch::find(root, &cluster.0).await?;
+        let branch = own.open(root, true)?;
         let location = &branch;
         let (manifest_number, manifest) = continued_manifest(&cluster, location).await?;
 
@@ -109,6 +113,7 @@ impl<'a> TailWriter<'a> {
 
         Ok(Self {
             location: branch,
+            standing: Standing::of(root, &own.name)?,
             owner,
             has_erasure: false,
             cluster,
@@ -190,10 +195,19 @@ impl<'a> TailWriter<'a> {
         Ok(true)
     }
 
-    /// Tells the nodes that the backup is current, for their metrics.
-    pub(in crate::backup) async fn report(&self, mut status: Status) -> Option<String> {
+    /// Tells the nodes that the backup is current, and of a second writer.
+    pub(in crate::backup) async fn report(
+        &self,
+        mut status: Status,
+        second_writer: Option<String>,
+    ) -> Option<String> {
         status.created = Some(now());
-        self.cluster.report(status).await
+        let state = BackupState {
+            entries: Some(self.size()),
+            is_continuous: true,
+            second_writer,
+        };
+        self.cluster.report(status, &state).await
     }
 
     /// A copy of the cluster's files may have published a generation. That takes no segment's name,

@@ -1,0 +1,49 @@
+//! What a node says about the clock, the other nodes and the backup. None of it is proved, so it only
+//! ever adds a warning or a delay.
+
+use candor_macros::compiled_once;
+use candor_proto::access_v1::GetCallerRequest;
+use candor_proto::backup_state::{BackupState, read_text};
+use candor_proto::header;
+use tonic::Response;
+use tonic::metadata::MetadataMap;
+
+use crate::error::Error;
+use crate::transport::endpoint::NodeChannel;
+use crate::transport::inner::Inner;
+
+/// A node of an earlier release has none.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Notices {
+    pub(crate) clock_doubt: Option<String>,
+    pub(crate) silent_nodes: Vec<u64>,
+    pub(crate) backup: BackupState,
+}
+
+impl Notices {
+    #[compiled_once]
+    pub(crate) async fn fetch(inner: &Inner) -> Result<Self, Error> {
+        let send = |channel: NodeChannel, _| async move {
+            let request = channel.request(GetCallerRequest {});
+            let response = channel.access().get_caller(request).await?;
+            Ok(Response::new(Self::read(response.metadata())))
+        };
+        let accept = |_, _, notices| async move { Ok(notices) };
+
+        match inner.read(None, send, accept).await {
+            Err(error) if error.is_unimplemented() => Ok(Self::default()),
+            notices => notices,
+        }
+    }
+
+    fn read(headers: &MetadataMap) -> Self {
+        let silent = headers.get(header::SILENT_NODES);
+        let silent = silent.and_then(|value| value.to_str().ok());
+        let silent = silent.unwrap_or_default().split(',');
+        Self {
+            clock_doubt: read_text(headers, header::CLOCK_DOUBT),
+            silent_nodes: silent.filter_map(|node| node.parse().ok()).collect(),
+            backup: BackupState::read(headers),
+        }
+    }
+}
