@@ -1,6 +1,6 @@
 """A cluster of three nodes lives through the draws of `test_ageing.py`, against the same model.
 
-`$AGEING_SEEDS` lists the seeds, and those of `$AGEING_BUCKET_SEEDS` back up to MinIO with Object Lock.
+`$AGEING_SEEDS` lists the seeds. Those of `$AGEING_BUCKET_SEEDS` back up to MinIO with Object Lock.
 """
 
 from __future__ import annotations
@@ -164,7 +164,9 @@ class ClusterLife(Life):
 
     def set_settings(self, text):
         (self.folder / "settings.toml").write_text(text)
-        self.run(f"settings set settings.toml --config {self.site.config('admin')}", program=CONSOLE)
+        self.run(
+            f"settings set settings.toml --config {self.site.config('admin')}", program=CONSOLE
+        )
 
     def rotate(self):
         self.operate("keys rotate --current log.key --next next.key")
@@ -206,7 +208,9 @@ class ClusterLife(Life):
         self.record()
         self.back_up(self.site)
 
-        self.run(f"erase {case.id} --reason practice --approver dpo --config {site.config('owner')}")
+        self.run(
+            f"erase {case.id} --reason practice --approver dpo --config {site.config('owner')}"
+        )
         self.test.assertIn("because it is in use too", self.back_up(site))
         self.back_up(self.site)
         self.test.assertTrue(self.failures(self.site))

@@ -71,7 +71,7 @@ pub async fn restore(options: &RestoreOptions, progress: Progress<'_>) -> anyhow
         (None, _) => bail!("pass the ledger's recovery key with `--key FILE`"),
     };
     if !options.is_drill {
-        for branch in branches.iter().flat_map(Branches::all) {
+        for branch in branches.iter().flat_map(Branches::candidates) {
             require_original_gone(&branch.location, &options.directory).await?;
         }
     }

@@ -154,7 +154,7 @@ impl Standing {
 
 impl Branches {
     /// Returns the branches that the owner has not decided against.
-    pub(super) fn candidates(&self) -> impl Iterator<Item = &Branch> {
+    pub fn candidates(&self) -> impl Iterator<Item = &Branch> {
         self.all()
             .filter(|branch| !self.rejected.contains(&branch.name))
     }
