@@ -136,6 +136,8 @@ pub(super) fn client(plan: &Plan, tenant: &str, token: &str, checkpoint: &str) -
             set("output_keys", json!(true));
             set("keep_person_ids", json!(true));
             set("keep_digests", json!(true));
+        }
+        if plan.has_settings_0_6 {
             set("keep_answers", json!(true));
             set("join_chats", json!(true));
         }
@@ -197,19 +199,30 @@ store_embeddings = false
 
 /// Returns the gateway's top-level settings for contents and for the cache.
 pub(super) fn gateway_settings(plan: &Plan) -> String {
-    let newer = if plan.has_rules_6 { NEWER_SETTINGS } else { "" };
-    format!("{INGESTED_CONTENT}{newer}")
+    let mut settings = INGESTED_CONTENT.to_owned();
+    if plan.has_rules_6 {
+        settings += SETTINGS_0_5;
+    }
+    if plan.has_settings_0_6 {
+        settings += SETTINGS_0_6;
+    }
+    settings
 }
 
-const NEWER_SETTINGS: &str = r#"# Calls that differ only in a session ID share cached answers. An upstream that remembers sessions needs "separate".
+const SETTINGS_0_5: &str = r#"# Calls that differ only in a session ID share cached answers. An upstream that remembers sessions needs "separate".
 cache_sessions = "shared"
-# Structured output through a forced tool is cached, and so is a label that `max_tokens` ended.
-cache_classifiers = true
 # A call's record has its numeric parameters, such as the temperature.
 record_parameters = true
 # A shipped log line with a model and its usage, but no result, is a call.
 ingest_lines_as_calls = true
 "#;
+
+const SETTINGS_0_6: &str = "\
+# Structured output through a forced tool is cached, and so is a label that `max_tokens` ended.
+cache_classifiers = true
+# Records that the JSON API journals get a running number, so that a lost one shows.
+number_records = true
+";
 
 const STORED_CONTENT: &str = "\
 # Prompts and answers are stored, encrypted and erasable. With `false`, only their digests are recorded.

@@ -138,6 +138,10 @@ fn chart_values(renderer: &Renderer<'_>, policy: Option<&str>) -> anyhow::Result
     {
         values.insert("outputKeys".to_owned(), true.into());
         values.insert("keepPersonIds".to_owned(), true.into());
+    }
+    if plan.has_settings_0_6
+        && let Some(values) = values.as_object_mut()
+    {
         values.insert("keepAnswers".to_owned(), true.into());
         values.insert("joinChats".to_owned(), true.into());
     }

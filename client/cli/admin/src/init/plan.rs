@@ -44,6 +44,9 @@ pub struct Plan {
     /// refuse that, so a deployment of their time goes on without it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_rules_6: bool,
+    /// Whether the files have the settings that came with 0.6.0, which earlier programs refuse too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_settings_0_6: bool,
     pub(super) backup_to: Option<String>,
     pub(super) anchors_to: Option<String>,
     pub(super) feed_to: Option<String>,

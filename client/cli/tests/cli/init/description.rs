@@ -91,7 +91,7 @@ fn of_the_last_release() -> Deployment {
     let released = format!("{start}{rest}");
 
     let mut plan: serde_json::Value = serde_json::from_str(&deployment.read("plan.json")).unwrap();
-    for key in ["backup_mode", "has_rules_6"] {
+    for key in ["backup_mode", "has_rules_6", "has_settings_0_6"] {
         plan.as_object_mut().unwrap().remove(key);
     }
     let written = &mut plan["written"];
