@@ -17,8 +17,10 @@ use crate::client::{Client, ClientBuilder};
 pub use crate::erase::reach::wait_for_backup;
 use crate::erase::request_targets;
 use crate::error::Error;
+pub use crate::hold::blocked::{BlockedErasure, blocked_erasures};
 pub use crate::join::{Joining, join_parsed, move_to_cases, typed_id_key};
 use crate::notices::Notices;
+pub use crate::record::deduplicate::remove_number;
 use crate::record::person::Gap;
 use crate::response::trail::AuditTrail;
 use crate::scope::candidate::Candidate;
@@ -294,6 +296,16 @@ pub async fn report_backup(
     state: &BackupState,
 ) -> Result<(), Error> {
     source.report(created, verified, rehearsed, state).await
+}
+
+/// Returns whether [`Client::set_person_hold`] holds this person's cases.
+///
+/// # Errors
+/// See [`Error`].
+#[compiled_once]
+pub async fn is_person_held(client: &Client, person: &str) -> Result<bool, Error> {
+    let names = client.coverage(person).await?.names();
+    Ok(client.standing_hold(&names).await?.is_some())
 }
 
 fn id_of(case: &Subject) -> Option<String> {

@@ -89,6 +89,7 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
             let example = EXAMPLE
                 .replace("#store_embeddings = true", "store_embeddings = false")
                 .replace("#cache_classifiers = false", "cache_classifiers = true")
+                .replace("#number_records = false", "number_records = true")
                 .replace("#record_parameters = false", "record_parameters = true")
                 .replace(
                     "#ingest_lines_as_calls = false",

@@ -261,16 +261,40 @@ impl Gateway {
         source: &'static str,
         batches: Vec<Vec<PendingRecord>>,
     ) -> Result<(), ApiError> {
-        let count = u64::try_from(batches.iter().map(Vec::len).sum::<usize>()).unwrap_or(0);
-        if count > 0 {
-            self.journal.ingest_batches(batches).await.map_err(|error| {
-                tracing::error!(problem = %error, door = source, "rejected ingested records because the journal is not writable");
-                let message = "the gateway's journal is full or not writable: retry later";
-                ApiError::new(Api::Other, ErrorCode::AuditUnavailable, message)
-            })?;
+        let count = batches.iter().map(Vec::len).sum();
+        let written = match count {
+            0 => Ok(()),
+            _ => self.journal.ingest_batches(batches).await,
+        };
+        self.count_ingested(source, count, written)
+    }
+
+    /// Like [`Self::ingest`], and gives the records the next number of the gateway's calls.
+    pub(crate) async fn ingest_numbered(
+        &self,
+        source: &'static str,
+        records: Vec<PendingRecord>,
+    ) -> Result<(), ApiError> {
+        let count = records.len();
+        let written = self.journal.ingest_numbered(records).await;
+        self.count_ingested(source, count, written)
+    }
+
+    fn count_ingested(
+        &self,
+        source: &'static str,
+        count: usize,
+        written: io::Result<()>,
+    ) -> Result<(), ApiError> {
+        if let Err(error) = written {
+            tracing::error!(problem = %error, door = source, "rejected ingested records because the journal is not writable");
+            let message = "the gateway's journal is full or not writable: retry later";
+            let code = ErrorCode::AuditUnavailable;
+            return Err(ApiError::new(Api::Other, code, message));
         }
 
         let labels = [("door", source.to_owned())];
+        let count = u64::try_from(count).unwrap_or(0);
         self.metrics.ingested.get_or_create(&labels).inc_by(count);
         Ok(())
     }

@@ -43,7 +43,7 @@ class JsonApi(unittest.TestCase):
         endpoints = tomllib.loads(Path(os.environ["CANDOR_CONFIG"]).read_text())["endpoints"]
         for node in range(len(endpoints)):
             wait_for(lambda node=node: cls.node_knows_tokens(node), lambda: "no token was loaded")
-        cls.gateway = Gateway(auth + route("main", cls.upstream.url + "/v1"))
+        cls.gateway = Gateway("number_records = true\n" + auth + route("main", cls.upstream.url + "/v1"))
         cls.root = cls.gateway.url.removesuffix("/v1")
 
     @classmethod
@@ -168,6 +168,29 @@ class JsonApi(unittest.TestCase):
         self.assertEqual({case["records"][0]["fields"]["capture"] for case in cases}, {"sdk"})
         self.assertEqual(fields["person"], cases[0]["records"][0]["fields"]["person"])
         self.assertNotIn("Ann", json.dumps(cases))
+
+    def test_a_repeated_request_leaves_no_gap_in_the_numbers(self):
+        before, repeated, after = (decision(new_id(), source="branch-7") for _ in range(3))
+        self.add(before, status=202)
+        for _ in range(2):
+            self.add(repeated, status=202, key=repeated["subject"])
+        self.gateway.wait_until_recorded()
+        self.gateway.kill()
+        self.gateway.start()
+        self.add(repeated, status=202, key=repeated["subject"])
+        self.add(after, status=202)
+        self.gateway.wait_until_recorded()
+        self.add(decision(new_id()))
+
+        def fields(subject):
+            return [record["fields"] for record in self.call(f"cases/{subject}")["records"]]
+
+        [first], [second], [fourth] = (fields(it["subject"]) for it in (before, repeated, after))
+        third = fields(first["source"] + "-repeated-requests")[-1]
+        numbers = [it["source_seq"] - first["source_seq"] for it in (second, third, fourth)]
+        self.assertEqual(numbers, [1, 2, 3])
+        self.assertEqual({it["source"] for it in (second, third, fourth)}, {first["source"]})
+        self.assertEqual(second["stated_source"], "branch-7")
 
     def test_a_request_over_the_rate_limit_gets_429_and_is_not_recorded(self):
         case = new_id()

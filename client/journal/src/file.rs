@@ -43,7 +43,8 @@ pub(crate) enum Event<Records = Vec<PendingRecord>, Spooled = SpoolRecord> {
     /// The outcome of a call.
     #[serde(rename = "ended")]
     Finished(u64, Records),
-    /// A batch of ingested records, which the sender may deliver again.
+    /// A batch of ingested records, which the sender may deliver again. Below
+    /// [`FIRST_INGEST_NUMBER`], its number is one of the calls'.
     #[serde(rename = "told")]
     Ingested(u64, Records),
     /// A record in a spool.

@@ -108,32 +108,6 @@ impl SpoolRecord {
         self
     }
 
-    /// Gives the record its place in a spool's numbering.
-    pub(crate) fn assign_number(&mut self, source: &str, number: u64) -> Result<(), FieldError> {
-        let record = &mut self.record.record;
-        let mut fields = GivenRecord::parse_fields(record)?;
-
-        for (name, value) in [
-            ("capture", json!("sdk")),
-            ("source", json!(source)),
-            ("source_seq", json!(number)),
-        ] {
-            // A field of the caller moves to `stated_<name>`, where it may displace another.
-            let mut name = name.to_owned();
-            let mut value = Exact::from(value);
-            while let Some(displaced) = fields.insert(name.clone(), value.clone()) {
-                if displaced == Exact::Null || (name == "capture" && displaced == value) {
-                    break;
-                }
-                name = format!("stated_{name}");
-                value = displaced;
-            }
-        }
-
-        *record = Exact::Object(fields).to_string();
-        Ok(())
-    }
-
     /// Runs the checks that need neither the cluster nor encryption, on the result of its intake.
     pub(crate) fn validate(
         &self,
@@ -217,6 +191,44 @@ impl PendingRecord {
             subject,
             kind,
             record: serde_json::Value::Object(fields).to_string(),
+            contents: Vec::new(),
+        }
+    }
+
+    /// Gives the record its place in the numbering of a spool or a gateway.
+    pub(crate) fn assign_number(&mut self, source: &str, number: u64) -> Result<(), FieldError> {
+        let record = &mut self.record;
+        let mut fields = GivenRecord::parse_fields(record)?;
+
+        for (name, value) in [
+            ("capture", json!("sdk")),
+            ("source", json!(source)),
+            ("source_seq", json!(number)),
+        ] {
+            // A field of the caller moves to `stated_<name>`, where it may displace another.
+            let mut name = name.to_owned();
+            let mut value = Exact::from(value);
+            while let Some(displaced) = fields.insert(name.clone(), value.clone()) {
+                if displaced == Exact::Null || (name == "capture" && displaced == value) {
+                    break;
+                }
+                name = format!("stated_{name}");
+                value = displaced;
+            }
+        }
+
+        *record = Exact::Object(fields).to_string();
+        Ok(())
+    }
+
+    /// Returns the record that uses up a number whose request was a repeat. It is in no case that
+    /// has decisions, and of a kind that no report takes for one.
+    pub(crate) fn repeated_request(source: &str, number: u64) -> Self {
+        let fields = json!({"capture": "sdk", "source": source, "source_seq": number});
+        Self {
+            subject: format!("{source}-repeated-requests"),
+            kind: "log".to_owned(),
+            record: fields.to_string(),
             contents: Vec::new(),
         }
     }

@@ -5,9 +5,10 @@
 //! stay pending, because the cause then is not the record.
 
 use std::collections::BTreeSet;
+use std::slice;
 use std::sync::{Arc, Mutex};
 
-use candor_client::internal::{Joining, join_parsed};
+use candor_client::internal::{Joining, join_parsed, remove_number};
 use candor_client::{
     ChangeOptions, Client, Deduplicator, ErasureGuard, Error, ErrorCode, Fault, KeyError,
     NewContent, NewRecord, Packer, ParsedRecord, Retries, WaitFor, WaitingRecord,
@@ -22,6 +23,7 @@ use candor_runtime::locked;
 
 use crate::dead_letter::DeadLetter;
 use crate::derived::DerivedSubjects;
+use crate::file::FIRST_INGEST_NUMBER;
 use crate::health::Problem;
 use crate::journaled::{JournaledRecord, Origin, PendingBatch};
 use crate::oversized::{CONTENTS_BYTES_MAX, REQUEST_ROLE, shorten};
@@ -200,6 +202,7 @@ impl Sender {
     ) -> Result<Vec<OutgoingRecord<'a>>, Error> {
         let outgoing = self.prepare(items, is_in_sync, round).await?;
         let outgoing = self.without_duplicates(outgoing, is_in_sync, round).await?;
+        let outgoing = self.without_repeated_requests(outgoing).await?;
 
         let watched: Vec<_> = outgoing
             .iter()
@@ -328,6 +331,47 @@ impl Sender {
         });
         Ok(outgoing)
     }
+
+    /// Drops the numbered records that the ledger has under another number, because a caller has
+    /// sent them again. Their number is recorded by itself, or it would look like a loss.
+    async fn without_repeated_requests<'a>(
+        &mut self,
+        outgoing: Vec<(OutgoingRecord<'a>, ParsedRecord)>,
+    ) -> Result<Vec<(OutgoingRecord<'a>, ParsedRecord)>, Error> {
+        let numbered = outgoing
+            .iter()
+            .filter(|(item, _)| item.is_numbered_request());
+        let requests: Vec<_> = numbered.map(|(_, parsed)| without_number(parsed)).collect();
+        if requests.is_empty() {
+            return Ok(outgoing);
+        }
+
+        let mut repeats = self.duplicates.find_parsed(&requests).await?.into_iter();
+        let mut kept = Vec::with_capacity(outgoing.len());
+        for (item, parsed) in outgoing {
+            if !item.is_numbered_request() || repeats.next() != Some(true) {
+                kept.push((item, parsed));
+                continue;
+            }
+
+            let source = field::SOURCE
+                .read(&parsed.record.record)
+                .unwrap_or_default();
+            let number = PendingRecord::repeated_request(source, item.batch.number);
+            let schema = candor_records::schema_of(&number.kind);
+            let number = JournaledRecord::from(number)
+                .parse(&schema, self.client.privacy_policy())
+                .expect("invariant: a record with only a gateway's name and a number is valid");
+            let is_recorded = self
+                .duplicates
+                .find_parsed(slice::from_ref(&number))
+                .await?;
+            if is_recorded == [false] {
+                kept.push((item, number));
+            }
+        }
+        Ok(kept)
+    }
 }
 
 impl<'a> OutgoingRecord<'a> {
@@ -350,6 +394,16 @@ impl<'a> OutgoingRecord<'a> {
     /// Whether the ledger cannot have the record yet.
     fn is_new(&self, is_in_sync: bool) -> bool {
         is_in_sync && matches!(self.batch.origin, Origin::Call | Origin::Program)
+    }
+
+    /// Whether it comes from [`Journal::ingest_numbered`](crate::Journal::ingest_numbered), and the
+    /// ledger is to get the record itself.
+    fn is_numbered_request(&self) -> bool {
+        // Only a spool's batches have a schema.
+        self.batch.origin == Origin::Redelivered
+            && self.batch.schema.is_none()
+            && self.batch.number < FIRST_INGEST_NUMBER
+            && self.stand_in.is_none()
     }
 
     /// Returns the form of the record that is to be sent next.
@@ -567,6 +621,12 @@ impl<'a> OutgoingRecord<'a> {
         }
         (self.batch.number, letter)
     }
+}
+
+fn without_number(parsed: &ParsedRecord) -> ParsedRecord {
+    let mut parsed = parsed.clone();
+    remove_number(&mut parsed.record.record);
+    parsed
 }
 
 fn content_bytes(record: &NewRecord) -> usize {

@@ -24,6 +24,7 @@ use crate::response::recorded::{Recorded, occurred};
 use crate::scope::policy::Verb;
 use crate::scope::start::Start;
 
+pub(crate) mod blocked;
 mod derived;
 mod held_person;
 mod person;
@@ -249,14 +250,17 @@ impl Client {
             entries.retain(|entry| entry.seq < lift.seq);
             entries.push(lift);
 
-            let periods = held_periods(&entries);
+            let periods = held_periods(&entries, Seq(u64::MAX));
             if change.cases.is_empty() && periods.last().is_none_or(|last| last.end != lift.seq) {
                 let name = subject.to_string();
                 let warning = format!("`{}` was not under a hold, so check the ID", escaped(&name));
                 change.warnings.push(warning);
             }
 
-            for erasure in self.blocked_erasures(subject, &entries, &periods).await? {
+            for erasure in self
+                .blocked_erasures(subject, &entries, &periods, lift.seq)
+                .await?
+            {
                 if !change.waiting.iter().any(|known| known.is_like(&erasure)) {
                     change.waiting.push(erasure);
                 }
@@ -272,8 +276,9 @@ impl Client {
         subject: &Subject,
         entries: &[&Entry],
         periods: &[Range<Seq>],
+        end: Seq,
     ) -> Result<Vec<WaitingErasure>, Error> {
-        let (Some(first), Some(lift)) = (periods.first(), entries.last()) else {
+        let Some(first) = periods.first() else {
             return Ok(Vec::new());
         };
 
@@ -284,7 +289,7 @@ impl Client {
         };
 
         let mut waiting: Vec<WaitingErasure> = Vec::new();
-        for request in ErasureRequest::find(self, first.start..lift.seq, applies).await? {
+        for request in ErasureRequest::find(self, first.start..end, applies).await? {
             let seq = request.seq;
             let person = targets
                 .get(&request.target)
@@ -369,7 +374,7 @@ fn is_hold_set(entry: &Entry) -> Option<bool> {
 }
 
 /// Returns the holds that have ended, each from its first entry to the one that lifted it.
-fn held_periods(entries: &[&Entry]) -> Vec<Range<Seq>> {
+fn held_periods(entries: &[&Entry], end: Seq) -> Vec<Range<Seq>> {
     let mut periods = Vec::new();
     let mut start = None;
     for entry in entries {
@@ -383,5 +388,6 @@ fn held_periods(entries: &[&Entry]) -> Vec<Range<Seq>> {
             None => {}
         }
     }
+    periods.extend(start.map(|start| start..end));
     periods
 }

@@ -92,7 +92,7 @@ impl Client {
     }
 
     /// Returns the case of the hold on the person with these pseudonyms.
-    async fn standing_hold(&self, names: &[String]) -> Result<Option<Subject>, Error> {
+    pub(crate) async fn standing_hold(&self, names: &[String]) -> Result<Option<Subject>, Error> {
         let holds = StandingHolds::read(self).await?;
         let mut stated = holds.all_stated();
         let hold = stated.find(|hold| held(*hold).iter().any(|name| names.contains(name)));

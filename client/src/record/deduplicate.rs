@@ -340,7 +340,10 @@ impl Client {
                         record.record.remove(KEY_FIELD);
                         record.record.remove(COMMITMENT_FIELD);
                         known_digests.extend(source_digest(&record.record));
-                        known_digests.insert(digest(&record.schema, record.record));
+                        known_digests.insert(digest(&record.schema, record.record.clone()));
+                        if remove_number(&mut record.record) {
+                            known_digests.insert(digest(&record.schema, record.record));
+                        }
                     }
                     _ => {}
                 }
@@ -349,6 +352,24 @@ impl Client {
         }
         Ok((known_digests, keys))
     }
+}
+
+/// Removes the number that a gateway has given a record of its JSON API, because a repeated request
+/// gets another. Returns whether there was one.
+pub fn remove_number(fields: &mut Object) -> bool {
+    let is_from_api = is_captured(fields, CaptureMethod::Sdk)
+        && field::GATEWAY_CALLER.read(fields).is_some()
+        && field::SOURCE_ID.read(fields).is_some();
+    if !is_from_api || fields.remove(field::SOURCE_SEQ.name()).is_none() {
+        return false;
+    }
+
+    let source = field::SOURCE.name();
+    fields.remove(source);
+    if let Some(stated) = fields.remove(field::STATED_SOURCE.name()) {
+        fields.insert(source.to_owned(), stated);
+    }
+    true
 }
 
 fn is_captured(fields: &Object, capture: CaptureMethod) -> bool {

@@ -69,6 +69,9 @@ pub struct Settings {
     /// A call's record then also says why its response was not cached.
     #[serde(default)]
     pub(crate) cache_classifiers: bool,
+    /// Whether the records that the JSON API journals get a running number, as calls do.
+    #[serde(default)]
+    pub(crate) number_records: bool,
     /// Whether to reject requests whose `Host` is not loopback, unless callers are authenticated.
     #[serde(default)]
     pub(crate) check_host: bool,

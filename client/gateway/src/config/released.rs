@@ -160,6 +160,7 @@ impl From<Config> for Settings {
             record_parameters: false,
             ingest_lines_as_calls: false,
             cache_classifiers: false,
+            number_records: false,
             check_host: false,
             cache_sessions: None,
             tls: None,

@@ -14,8 +14,14 @@ const GENERATION_LEN: usize = 50_000;
 
 type Digest = [u8; 32];
 
-/// The digest of the request that a key was first used for.
-type Slot = Arc<tokio::sync::Mutex<Option<Digest>>>;
+type Slot = Arc<tokio::sync::Mutex<KeyUse>>;
+
+#[derive(Default)]
+struct KeyUse {
+    /// The digest of the request that the key was first used for.
+    request: Option<Digest>,
+    is_done: bool,
+}
 
 /// The recent keys. Eviction is by generation, so that a key is remembered for a known number of
 /// later ones.
@@ -32,22 +38,30 @@ struct Generations {
 pub(super) struct KeyGuard {
     /// Whether an earlier attempt has begun to write.
     pub(super) is_repeat: bool,
-    _guard: OwnedMutexGuard<Option<Digest>>,
+    guard: OwnedMutexGuard<KeyUse>,
+}
+
+impl KeyGuard {
+    /// Whether an earlier attempt has left nothing to do.
+    pub(super) fn is_done(&self) -> bool {
+        self.guard.is_done
+    }
+
+    pub(super) fn mark_done(&mut self) {
+        self.guard.is_done = true;
+    }
 }
 
 impl IdempotencyKeys {
     /// Waits until no other attempt holds the key. Returns `None` if it belongs to another request.
     pub(super) async fn lock(&self, key: Digest, request: Digest) -> Option<KeyGuard> {
         let mut guard = self.slot(key).lock_owned().await;
-        let is_repeat = guard.is_some();
-        if *guard.get_or_insert(request) != request {
+        let is_repeat = guard.request.is_some();
+        if *guard.request.get_or_insert(request) != request {
             return None;
         }
 
-        Some(KeyGuard {
-            is_repeat,
-            _guard: guard,
-        })
+        Some(KeyGuard { is_repeat, guard })
     }
 
     /// Returns a key's slot, and moves it to the newer generation or creates it there.

@@ -70,17 +70,30 @@ pub(super) async fn to_journal(call: &ApiCall, mut records: Vec<NewRecord>) -> R
     let key = idempotency_key(call)?;
     let random = hex::encode(rand::random::<[u8; 16]>());
     let sources = assign_source_ids(call, key.as_ref().unwrap_or(&random), &mut records);
-    let _key_guard = match &key {
+    let mut key_guard = match &key {
         Some(key) => Some(lock_key(call, key, &sources, "journal").await?),
         None => None,
     };
+    if key_guard.as_ref().is_some_and(KeyGuard::is_done) {
+        return Ok(());
+    }
 
     let pending = records.into_iter().map(|mut record| {
         let actor = call.caller.actor.as_str();
         record.record.insert(CALLER.to_owned(), actor.into());
         PendingRecord::from(record.with_policy(call.client.privacy_policy()))
     });
-    Ok(call.gateway.ingest("api", pending.collect()).await?)
+    let pending = pending.collect();
+    if call.gateway.config.number_records {
+        call.gateway.ingest_numbered("api", pending).await?;
+    } else {
+        call.gateway.ingest("api", pending).await?;
+    }
+
+    if let Some(key_guard) = &mut key_guard {
+        key_guard.mark_done();
+    }
+    Ok(())
 }
 
 /// Adds records with the caller's token, and waits until they are sealed. Each can fail separately.

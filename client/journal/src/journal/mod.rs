@@ -371,6 +371,15 @@ impl Journal {
         self.write(Operation::Ingest(lines, count)).await.map(drop)
     }
 
+    /// Like [`Self::ingest`], for a few records that share the next call number. If the ledger has
+    /// them already, it gets only the number.
+    #[doc(hidden)]
+    pub async fn ingest_numbered(&self, records: Vec<PendingRecord>) -> io::Result<()> {
+        self.require_space()?;
+        self.write(Operation::IngestNumbered(records)).await?;
+        Ok(())
+    }
+
     /// Returns the number of segments that are ready to be sent without sealing the active one.
     pub(crate) fn sealed_count(&self) -> usize {
         locked(&self.state).sealed.len()

@@ -1,6 +1,7 @@
 //! The writes that callers request of the writer thread.
 
 use crate::file::byte_count;
+use crate::record::PendingRecord;
 
 /// A requested write. Callers encode their own lines if they can, because the writer is serial.
 pub(super) enum Operation {
@@ -10,6 +11,8 @@ pub(super) enum Operation {
     End(u64, Vec<u8>),
     /// Lines, and their count.
     Ingest(Vec<u8>, usize),
+    /// Ingested records that get the next call number.
+    IngestNumbered(Vec<PendingRecord>),
     /// Keeps an outcome in memory until the disk takes it.
     Defer(u64, Vec<u8>),
     /// Starts a new segment.
@@ -21,7 +24,10 @@ pub(super) enum Operation {
 impl Operation {
     /// Whether the journal may refuse it, because nothing has happened yet that needs a record.
     pub(super) fn is_new_work(&self) -> bool {
-        matches!(self, Self::Begin(_) | Self::Ingest(..))
+        matches!(
+            self,
+            Self::Begin(_) | Self::Ingest(..) | Self::IngestNumbered(_)
+        )
     }
 
     pub(super) fn encoded_len(&self) -> u64 {

@@ -154,6 +154,9 @@ impl Replay {
                     self.open.remove(&call);
                 }
             }
+            Event::Ingested(number, _) if number < FIRST_INGEST_NUMBER => {
+                self.advance(number, number + 1);
+            }
             Event::Ingested(..) | Event::Spooled(..) => {}
         }
     }

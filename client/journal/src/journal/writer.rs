@@ -325,6 +325,19 @@ impl Writer {
                     batches += count;
                     0
                 }
+                Operation::IngestNumbered(records) => {
+                    let number = next;
+                    next += 1;
+
+                    let mut records = records.clone();
+                    for record in &mut records {
+                        let numbered = record.assign_number(&self.name, number);
+                        numbered.map_err(io::Error::other)?;
+                    }
+                    Event::Ingested(number, records).encode(&mut bytes);
+                    batches += 1;
+                    number
+                }
                 Operation::Defer(..) | Operation::Seal | Operation::Repair => 0,
             };
             numbers.push(number);

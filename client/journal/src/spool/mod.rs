@@ -198,7 +198,7 @@ impl Spool {
                 self.next_unnumbered.fetch_add(1, Ordering::Relaxed)
             } else {
                 let number = source.next() + numbers_used;
-                record.assign_number(&source.name, number)?;
+                record.record.assign_number(&source.name, number)?;
                 numbers_used += 1;
                 number
             };

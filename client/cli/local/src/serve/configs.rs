@@ -290,6 +290,8 @@ store_embeddings = false
 cache_sessions = "shared"
 # Structured output through a forced tool is cached, and so is a label that `max_tokens` ended.
 cache_classifiers = true
+# Records that the JSON API journals get a running number, so that a lost one shows.
+number_records = true
 # A call's record has its numeric parameters, such as the temperature.
 record_parameters = true
 # A shipped log line with a model and its usage, but no result, is a call.
