@@ -27,7 +27,7 @@ from playwright.sync_api import BrowserContext, Locator, Page, sync_playwright
 
 CANDOR = os.environ.get("CANDOR", "candor")
 CONSOLE = os.environ.get("CANDOR_CONSOLE", "candor-console")
-TIMEOUT_S = 600
+TIMEOUT_S = int(os.environ.get("CANDOR_TEST_TIMEOUT_S", "600"))
 """Generous: the machine may build and test other things at the same time."""
 AS_GIVEN = ("--merge", "--on-change=add", "--permanent=purpose")
 """The options under which an import adds every record as it is."""
@@ -154,7 +154,7 @@ class BrowserTest(unittest.TestCase):
         forms = [("print", "light"), ("phone", "light"), ("wide", "dark"), ("wide", "light")]
         for form, scheme in forms:
             with self.subTest(page=name, form=form, scheme=scheme):
-                page.set_viewport_size({"width": 390 if form == "phone" else 1280, "height": 900})
+                page.set_viewport_size({"width": 390 if form == "phone" else 1440, "height": 900})
                 media = "print" if form == "print" else "screen"
                 page.emulate_media(media=media, color_scheme=scheme)
                 if shots := os.environ.get("SHOTS"):

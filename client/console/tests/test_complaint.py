@@ -260,8 +260,10 @@ class Complaint(BrowserTest):
         self.assert_accessible(page, "complaint")
 
         report = self.folder / "report.html"
+        page.get_by_text("Report", exact=True).click()
+        self.assertIn("discloses your system prompts", text(page))
         with page.expect_download() as download:
-            page.get_by_role("link", name="Download the report").click()
+            page.get_by_role("button", name="Download the report").click()
         download.value.save_as(report)
         verdict = run(CANDOR, "verify", str(report), "--trust", str(CLUSTER / "witnessed.policy"))
         self.assertRegex(verdict, r"outcome +PROVED")

@@ -117,14 +117,13 @@ class Dashboards(BrowserTest):
             self.assertAlmostEqual(int(re.sub(r"\D", "", shown)), expected, delta=0.51)
 
     def test_tiles_and_charts_match_an_independent_computation(self) -> None:
-        page = self.open(f"/?range={MARCH}")
+        page = self.open(f"/dashboards/calls?range={MARCH}")
         days = {f"2019-03-{day:02}": [] for day in range(1, 11)}
         for one in CALLS:
             days.get(one["occurred"][:10], []).append(one)
         expected = figures([one for day in days.values() for one in day])
         labels = page.locator(".tile .label").all_inner_texts()
         tiles = dict(zip(labels, page.locator(".tile .value").all_inner_texts(), strict=True))
-        self.assertEqual(tiles.pop("Decisions"), "2")
         for label, shown in tiles.items():
             self.assert_figure(shown, expected[label])
         for title, column, figure in [
@@ -143,7 +142,7 @@ class Dashboards(BrowserTest):
         # Ten days have nine neighbours, of which two are beside the day without calls.
         p95 = page.locator("[aria-label^='Latency per'] .series.s2 line")
         self.assertEqual(p95.count(), 7)
-        reviews = chart(page, "Reviews and overrides")
+        reviews = chart(self.open(f"/dashboards/reviews?range={MARCH}"), "Reviews and overrides")
         self.assertEqual([reviews["2019-03-02"], reviews["2019-03-03"]], [["1", "0"], ["1", "1"]])
         self.assertEqual(len(rows(self.open(f"/queries/overrides?range={MARCH}"), "#rows")), 2)
 
@@ -174,6 +173,8 @@ class Dashboards(BrowserTest):
         page.get_by_label("First day").fill("2019-03-04")
         page.get_by_label("Last day").fill("2019-03-04")
         page.get_by_role("button", name="Apply range").click()
+        page.locator(".range summary", has_text="2019-03-04").wait_for()
+        page.locator(".status summary").click()
         page.get_by_text("Outside this time range, ").wait_for()
         self.assertEqual(page.locator(".verdicts a[href='/findings?answer=no']").count(), 1)
         for name in ("Explore", "Findings"):

@@ -92,13 +92,11 @@ class HonestQuarter(OneMachine):
     def override(self, kim):
         """Overrides a decision, after which an older page cannot confirm it."""
         stale = kim.context.new_page()
-        for page, action in [(kim, "override"), (stale, "confirm")]:
+        for page in (kim, stale):
             page.goto(f"{self.url}/case?id=doubtful")
-            page.get_by_label("Action").first.select_option(action)
-        kim.get_by_label("New decision").select_option("approved")
         kim.locator("textarea").fill("The income is verified.")
-        press(kim, "Record review")
-        press(stale, "Record review")
+        press(kim, "Change to “approved”")
+        press(stale, "Confirm “declined”")
         self.assertIn("reviewed again since you opened it", text(stale))
 
     def report(self, page):

@@ -171,13 +171,11 @@ class Pages(BrowserTest):
         tab_to(self.case)
         page.keyboard.press("Enter")
         page.wait_for_url("**/case?id=**")
-        tab_to("Action")
-        page.keyboard.type("Override")
         tab_to("New decision")
         page.keyboard.type("approved")
         tab_to("Reason")
         page.keyboard.type("Her income was proved by letter.")
-        tab_to("Record review")
+        page.keyboard.press("Shift+Tab")
         page.keyboard.press("Enter")
         page.get_by_role("heading", name="declined, then overridden to approved").wait_for()
         output = run(CANDOR, "record", "show", self.case, "--contents")
@@ -433,7 +431,7 @@ class Pages(BrowserTest):
             page.goto(url)
             output = page.locator("main").inner_text()
             self.assertIn(f"{victim.name}` is corrupt", output)
-            self.assertIn("Statistics are unavailable until this is repaired", output)
+            self.assertIn("What waits for you is unknown until this is repaired", output)
 
     def test_a_locked_bucket_stores_and_restores_the_replica(self) -> None:
         if "minio" in os.environ.get("CANDOR_CI_WAIVE", "").split(","):

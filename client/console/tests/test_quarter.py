@@ -173,8 +173,7 @@ class Quarter(Tenant):
         self.decide("loan-2", "blacklisted", 0.9)
         self.decide("loan-3", "deported", 0.9)
         page = self.sign_in(KIM, "/case?id=loan-1")
-        page.get_by_label("Action").first.select_option("confirm")
-        press(page, "Record review")
+        press(page, "Confirm “declined”")
         self.assertIn("Governed? Yes", text(page))
 
     def test_the_report_is_the_same_after_the_directory_is_deleted(self) -> None:

@@ -100,8 +100,8 @@ class Recipient(OneMachine):
         wait_until(lambda: self.find(page, "scalded"))
         with page.expect_navigation():
             page.locator("#hits li a").first.click()
-        with page.expect_navigation():
-            page.get_by_role("link", name="Check it as the recipient").click()
+        page.get_by_text("Report", exact=True).click()
+        press(page, "Check it as the recipient")
         self.assertIn('gets the outcome "proved"', text(page))
         self.assert_accessible(page, "handover")
         report = self.download(page, "Download the report", "report.html")

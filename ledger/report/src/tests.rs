@@ -60,7 +60,7 @@ const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("report/src/cases.rs", "4cc9653fc618"),
     ("report/src/contents/case.rs", "0cbb8a3a25aa"),
     ("report/src/judge.rs", "18ef922a41b5"),
-    ("report/src/page", "6908ee4c60e4"),
+    ("report/src/page", "5f44f3f18200"),
 ];
 
 fn path(relative: &str) -> PathBuf {

@@ -1,6 +1,6 @@
 //! The events of all models, and the tenant's roles.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::{Entry, Subject};
@@ -80,6 +80,18 @@ impl Models {
         events
             .map(|event| (event.model.as_str(), event.version.as_str()))
             .collect()
+    }
+
+    /// Returns the entries of each model version.
+    pub(crate) fn lifecycles(&self) -> BTreeMap<&Subject, Vec<Entry>> {
+        let mut lifecycles = BTreeMap::<_, Vec<_>>::new();
+        for ModelEvent { entry, .. } in &self.events {
+            lifecycles
+                .entry(&entry.subject)
+                .or_default()
+                .push(entry.clone());
+        }
+        lifecycles
     }
 
     pub(crate) fn event(&self, seq: Seq) -> Option<&ModelEvent> {

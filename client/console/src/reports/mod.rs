@@ -61,6 +61,8 @@ use period::PeriodCases;
 use person::Person;
 use proof::ProofBasis;
 
+const FILE_STEM_LEN_MAX: usize = 120;
+
 /// Selects the cases that a report covers.
 const CASES: SavedQuery = SavedQuery {
     name: "report",
@@ -201,6 +203,8 @@ pub(crate) struct Sources<'a> {
 #[derive(Clone)]
 pub(crate) struct Report {
     pub(crate) html: String,
+    /// A name for its files, without their endings.
+    pub(crate) file_stem: String,
     pub(crate) has_case_file: bool,
     /// The verdict for a recipient who has the console's own policy.
     pub(crate) verdict: Summary,
@@ -209,6 +213,31 @@ pub(crate) struct Report {
 }
 
 impl CaseFilter {
+    /// Says what the report is about. It names no person, because file names end up in logs.
+    fn file_stem(&self) -> String {
+        let day = |bound: &Option<String>| Some(bound.as_deref()?.get(..10)?.to_owned());
+        let parts = [
+            Some("report".to_owned()),
+            self.person.as_ref().map(|_| "on-a-person".to_owned()),
+            self.case.clone(),
+            self.model.clone(),
+            self.model_version.clone(),
+            self.category.clone(),
+            day(&self.since).map(|since| format!("from-{since}")),
+            day(&self.until).map(|until| format!("to-{until}")),
+        ];
+
+        let name = parts.into_iter().flatten().collect::<Vec<_>>().join("-");
+        let plain = |char: char| {
+            if char.is_ascii_alphanumeric() {
+                char
+            } else {
+                '-'
+            }
+        };
+        name.chars().map(plain).take(FILE_STEM_LEN_MAX).collect()
+    }
+
     /// Computes the person's names, which every use of the filter needs.
     pub(crate) async fn resolve(&self, client: &Client) -> anyhow::Result<()> {
         if let Some(typed) = &self.person {
@@ -488,6 +517,7 @@ impl ReportArgs {
         warnings.extend(self.warn_of_unproved_texts(&verdict));
         Ok(Report {
             html,
+            file_stem: self.filter.file_stem(),
             has_case_file: written.is_some(),
             verdict,
             warnings,

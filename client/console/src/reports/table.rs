@@ -43,6 +43,8 @@ pub(crate) struct Cell {
     pub(crate) text: String,
     pub(crate) is_number: bool,
     pub(crate) is_time: bool,
+    /// Whether its lines may break, however short it is.
+    pub(crate) is_prose: bool,
     /// The instant, if the text is a time in UTC.
     pub(crate) instant: Option<Micros>,
     /// The class of the badge to show the text in: `ok`, `warn`, `bad` or `neutral`.
@@ -84,6 +86,13 @@ impl Cell {
         Self {
             text: escaped(text).to_string(),
             ..Self::default()
+        }
+    }
+
+    pub(crate) fn prose(text: &str) -> Self {
+        Self {
+            is_prose: true,
+            ..Self::text(text)
         }
     }
 
@@ -192,6 +201,16 @@ impl Table {
             .first()
             .and_then(|row| row.get(column))
             .is_some_and(|cell| cell.is_number)
+    }
+
+    pub(crate) fn remove_last_column(&mut self) {
+        self.heading.pop();
+        for row in &mut self.rows {
+            row.pop();
+        }
+        if let Some(controls) = &mut self.controls {
+            controls.sort_links.truncate(self.heading.len());
+        }
     }
 
     /// Adds a column that the query does not have, and that therefore cannot be sorted.

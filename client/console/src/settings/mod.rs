@@ -14,7 +14,7 @@ use candor_ledger::expiry::ExpiryRecord;
 use candor_ledger::ids::Seq;
 use candor_records::json::to_canonical;
 use candor_records::settings::{
-    Alerts, Approvers, Duties, Organisation, Retention, Safeguards, Schedule, Section,
+    Alerts, Approvers, Duties, Organisation, People, Retention, Safeguards, Schedule, Section,
     SectionValue, Settings, SignIn, Version, parse,
 };
 use serde_json::{Map, Value};
@@ -64,6 +64,7 @@ impl Change {
             Section::SignIn => checked::<SignIn>(fields, |_| Ok(())),
             Section::Approvers => checked::<Approvers>(fields, |_| Ok(())),
             Section::Fairness => checked::<SavedAnalyses>(fields, |_| Ok(())),
+            Section::People => checked::<People>(fields, |_| Ok(())),
             Section::Safeguards => checked::<Safeguards>(fields, |_| Ok(())),
         }?;
 
@@ -222,7 +223,11 @@ pub(crate) fn from_files(
             let actors = governance::approvers_in_file(folder)?;
             unless_default(&Approvers { actors })
         }
-        Section::Organisation | Section::Duties | Section::SignIn | Section::Safeguards => Ok(None),
+        Section::Organisation
+        | Section::Duties
+        | Section::People
+        | Section::SignIn
+        | Section::Safeguards => Ok(None),
     }
 }
 

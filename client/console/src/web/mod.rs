@@ -22,6 +22,7 @@ mod access;
 mod cases;
 mod findings;
 mod health;
+mod inbox;
 mod models;
 mod monitoring;
 pub(crate) mod page;
@@ -44,13 +45,13 @@ pub(crate) use access::oidc::Provider;
 pub(crate) use page::base_path::BasePath;
 pub(crate) use tasks::OutsideArgs;
 
-/// Security headers for every response. Pages load nothing from other origins, and the only script
-/// is `detect-zone.html`.
+/// Security headers for every response. Pages load nothing from other origins, and the only scripts
+/// are `detect-zone.html` and `review-keys.html`.
 const HEADERS: [(HeaderName, &str); 5] = [
     (
         header::CONTENT_SECURITY_POLICY,
         "default-src 'none'; style-src 'self'; img-src data:; form-action 'self'; frame-ancestors 'none'; base-uri 'none'; \
-         script-src 'sha256-Pp7oze6yHSLb4UXF+RuJ7CVoaJNClL7lG+G9KpSSFBg='",
+         script-src 'sha256-Z0fdmvrI7kc4GLz+3xRF2dBs18nxcHRZXZ0C25xGhhc=' 'sha256-mWRGFL/zsjfSD1I8C6ZfWoyw9Jse+GVXgu2mxy9xNNM='",
     ),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (header::REFERRER_POLICY, "same-origin"),
@@ -90,6 +91,8 @@ struct Console {
     reports: reports::report_job::ReportJobs,
     volume: VolumeMeter,
     trails: cases::case::Trails,
+    reviewers: cases::queue::Reviewers,
+    roles: page::roles::KnownRoles,
     monitor: Arc<Monitor>,
     retracted: findings::retracted::RetractedCases,
     scrapers: findings::alerts::Scrapers,
@@ -202,6 +205,7 @@ fn app(console: &Arc<Console>) -> Router {
 
 fn pages(console: &Arc<Console>) -> Router {
     Router::new()
+        .route("/", get(inbox::page))
         .route("/fairness/saved", post(settings::analyses::change))
         .route("/settings", get(settings::page))
         .route("/settings/{part}", post(settings::forms::change))
@@ -274,6 +278,8 @@ impl Console {
             searches: cases::search::phrase::PhraseRuns::default(),
             reports: reports::report_job::ReportJobs::default(),
             trails: cases::case::Trails::default(),
+            reviewers: cases::queue::Reviewers::default(),
+            roles: page::roles::KnownRoles::default(),
             scrapers: findings::alerts::Scrapers::default(),
             submissions: access::submission::Submissions::default(),
             base_path: options.base_path,

@@ -74,19 +74,21 @@ fn figures_come_from_stored_totals_and_are_exact_where_a_range_cuts_one() {
             ("2025-01-01..2025-04-01", "290 ms", "p50 200 ms"),
             ("", "750 ms", "1 from the cache"),
         ] {
-            let page = browser.get(&format!("/?range={range}")).await;
+            let page = browser
+                .get(&format!("/dashboards/calls?range={range}"))
+                .await;
             page.expect(200, latency);
             page.expect(200, note);
         }
 
         ledger.damage_segment(0);
         let browser = Browser::new(&ledger).await.signed_in().await;
-        browser.get("/").await.expect(200, "750 ms");
+        browser.get("/dashboards/calls").await.expect(200, "750 ms");
         browser.get("/cases").await.expect(200, "is corrupt");
         browser
             .get("/")
             .await
-            .expect(200, "Statistics are unavailable");
+            .expect(200, "What waits for you is unknown");
     });
 }
 

@@ -21,8 +21,8 @@ mod values;
 
 pub use candor_ledger::rules::settings::{DECISION, KIND, is_subject, subject};
 pub use values::{
-    Alerts, Approvers, Duties, Exemption, Group, MessageFormat, Organisation, RETENTION_DAYS_MAX,
-    Retention, RetentionRule, Safeguards, Schedule, SignIn, Webhook,
+    Alerts, Approvers, Duties, Exemption, Group, MessageFormat, Organisation, People, Person,
+    RETENTION_DAYS_MAX, Retention, RetentionRule, Safeguards, Schedule, SignIn, Webhook,
 };
 
 /// The actor under which a restore repeats later entries.
@@ -40,6 +40,7 @@ pub enum Section {
     Approvers,
     Safeguards,
     Fairness,
+    People,
 }
 
 /// The value of a section.
@@ -205,6 +206,7 @@ impl Section {
         Self::Approvers,
         Self::Safeguards,
         Self::Fairness,
+        Self::People,
     ];
 
     /// Returns the name in records and files.
@@ -219,6 +221,7 @@ impl Section {
             Self::Approvers => "approvers",
             Self::Safeguards => "safeguards",
             Self::Fairness => "fairness",
+            Self::People => "people",
         }
     }
 

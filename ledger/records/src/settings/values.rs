@@ -180,6 +180,21 @@ pub struct Approvers {
     pub actors: Vec<String>,
 }
 
+/// The names by which the console shows people. Records and reports keep the actor.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct People {
+    #[serde(rename = "person", skip_serializing_if = "Vec::is_empty")]
+    pub persons: Vec<Person>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct Person {
+    pub actor: String,
+    pub name: String,
+}
+
 /// The protections that a tenant has switched on for good.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(default, deny_unknown_fields)]
@@ -339,6 +354,19 @@ impl SectionValue for Approvers {
 
     fn check(&self) -> Result<(), String> {
         check_actors(&self.actors)
+    }
+}
+
+impl SectionValue for People {
+    const SECTION: Section = Section::People;
+
+    fn check(&self) -> Result<(), String> {
+        for person in &self.persons {
+            check_text("actor", &person.actor)?;
+            check_text("name", &person.name)?;
+        }
+        check_unique("actor", self.persons.iter().map(|person| &person.actor))?;
+        check_unique("name", self.persons.iter().map(|person| &person.name))
     }
 }
 

@@ -25,6 +25,7 @@ pub struct TranscriptView<'v> {
     captions: Captions,
     format_time: fn(&str) -> String,
     raw_link: &'v dyn Fn(u64, &str) -> Option<String>,
+    format_answer: fn(&str) -> Option<String>,
 }
 
 impl<'v> TranscriptView<'v> {
@@ -40,7 +41,15 @@ impl<'v> TranscriptView<'v> {
             captions,
             format_time,
             raw_link,
+            format_answer: |_| None,
         }
+    }
+
+    /// Shows a model's text as the markup that `format` returns, if any, above its exact text.
+    #[must_use]
+    pub fn with_formatted_answers(mut self, format: fn(&str) -> Option<String>) -> Self {
+        self.format_answer = format;
+        self
     }
 
     pub fn to_html(&self) -> String {
@@ -115,7 +124,17 @@ impl<'v> TranscriptView<'v> {
         let Some(first) = blocks.first() else { return };
         let write_parts = |page: &mut Html| {
             for block in blocks {
-                self.write_part(page, &block.part);
+                if block.speaker == Speaker::Assistant
+                    && let Part::Text(text) = &block.part
+                    && let Some(markup) = (self.format_answer)(text)
+                {
+                    page.line(format_args!(
+                        "<div class=\"formatted\" dir=\"auto\">{markup}</div>"
+                    ));
+                    write_folded(page, "Exact text", "", |page| write_text(page, text));
+                } else {
+                    self.write_part(page, &block.part);
+                }
             }
             if first.is_unproved {
                 page.line(format_args!("<p>{}</p>", page.stated()));

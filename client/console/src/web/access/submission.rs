@@ -201,7 +201,7 @@ impl fmt::Display for MissingRight {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "this requires the right `write`, which `{}` lacks: an administrator can tick the task on the page People, or run `candor token create --for officer --actor NAME`",
+            "this requires the right `write`, which `{}` lacks: an administrator can tick the task on the page People",
             self.0
         )
     }

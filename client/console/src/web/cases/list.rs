@@ -13,6 +13,7 @@ use tokio::task::block_in_place;
 
 use super::case_rows::{CaseRow, CaseRows};
 use super::case_usage::add_usage_columns;
+use super::first_words;
 use crate::governance::{GOVERNED, Judge, Verdicts};
 use crate::internal_records::exclusion_sql;
 use crate::inventory::{Traits, locate_all, locate_newest};
@@ -97,6 +98,8 @@ const SUBSETS: [Subset; 4] = [
 struct CasesPage {
     choices: Choices,
     subset: Option<&'static str>,
+    /// The URL of this page with the first words of its chats, if it can show them and does not.
+    words_url: Option<String>,
     /// Says which cases are left out, if any are.
     truncation_notice: Option<String>,
     table: Result<Table, String>,
@@ -131,7 +134,7 @@ pub(in crate::web) async fn page(
     }
 
     let table = selection
-        .table(&console, &frame)
+        .table(&console, &user, &frame)
         .await
         .map_err(|error| describe_error(&error));
     let view = selection.view;
@@ -139,7 +142,14 @@ pub(in crate::web) async fn page(
 
     // What fails the list usually fails this too, and the list says why.
     let choices = filter.choices(&view.tables).await;
+    let has_chats = table
+        .as_ref()
+        .is_ok_and(|table| table.heading.iter().any(|name| name == "turns"));
+    let offers_words = has_chats && frame.may_read_contents() && frame.param("contents").is_empty();
+    let mut params = frame.params_except(|_| false);
+    params.push(("contents", "1"));
     let page = CasesPage {
+        words_url: offers_words.then(|| url("/cases", &params)),
         choices: choices.unwrap_or_else(|_| filter.into()),
         subset: subset(&frame).map(|subset| subset.description),
         truncation_notice: selection.truncation_notice,
@@ -335,7 +345,12 @@ impl CaseSelection {
     }
 
     /// Returns the requested page of the list, with each case's verdict and review.
-    async fn table(&mut self, console: &Console, frame: &Frame) -> anyhow::Result<Table> {
+    async fn table(
+        &mut self,
+        console: &Console,
+        user: &User,
+        frame: &Frame,
+    ) -> anyhow::Result<Table> {
         let is_sorted = !frame.param(&format!("{TABLE}-sort")).is_empty();
         let is_filtered = !frame.param(&format!("{TABLE}-filter")).is_empty();
         let sql;
@@ -378,8 +393,21 @@ impl CaseSelection {
         });
         table.insert_column(1, "governed?", verdicts);
         add_usage_columns(&mut table, &self.view, &ids).await?;
+        // The download and the case's page have the time of recording.
+        table.remove_last_column();
 
-        let mut params = frame.params_except(|name| name.ends_with("-page"));
+        if !frame.param("contents").is_empty() {
+            let listed: Vec<_> = ids.iter().flatten().collect();
+            let words = first_words::read(&self.view, &user.client, &listed).await?;
+            let text = |id: Option<&str>| words.get(id?).map(String::as_str);
+            let cells = ids
+                .iter()
+                .map(|id| Cell::prose(text(id).unwrap_or_default()));
+            table.insert_column(1, "first words", cells);
+        }
+
+        let is_dropped = |name: &str| name.ends_with("-page") || name == "contents";
+        let mut params = frame.params_except(is_dropped);
         params.push(("format", "excel"));
         table.csv_url = Some(url("/cases", &params));
         Ok(table)

@@ -11,7 +11,9 @@ pub(super) mod case;
 pub(super) mod case_rows;
 pub(super) mod case_usage;
 pub(super) mod entries;
+pub(super) mod first_words;
 pub(super) mod list;
+pub(super) mod queue;
 pub(super) mod search;
 pub(super) mod trace;
 
@@ -25,6 +27,7 @@ pub(super) fn routes() -> Router<Arc<Console>> {
         .route("/case/evidence", get(case::evidence))
         .route("/case/raw", get(case::conversation::raw))
         .route("/case/page", get(case::download_page))
+        .route("/review", get(queue::next))
         .route("/search", get(search::help).post(search::search))
         .route(
             "/search/contents",

@@ -1,7 +1,8 @@
-//! Findings as the pages show them: in lists, on their case, and at the top of the overview.
+//! Findings as the pages show them: in lists, on their case, and in the inbox.
 
 use askama::Template;
 use candor_ledger::escape::escaped;
+use candor_ledger::rules::roles::NOW;
 use candor_ledger::time::Micros;
 use candor_records::findings::Kind;
 use candor_records::names;
@@ -11,10 +12,10 @@ use crate::monitoring::saved::SavedAnalysis;
 use crate::web::Console;
 use crate::web::access::session::User;
 use crate::web::access::submission::HiddenFields;
-use crate::web::page::frame::url;
+use crate::web::page::frame::{Frame, url};
 use crate::web::page::unit::{format_thousands, format_time, with_plain_times};
 
-/// The number of findings that the overview lists.
+/// The number of findings that the inbox lists.
 const OVERVIEW_MAX: usize = 5;
 
 /// One finding. All its texts are safe to display.
@@ -64,7 +65,7 @@ pub(in crate::web) struct Invitation {
     url: String,
 }
 
-/// The top of the overview.
+/// The open findings, with those that the user can deal with.
 #[derive(Default, Template)]
 #[template(path = "findings/attention.html")]
 pub(in crate::web) struct Attention {
@@ -165,7 +166,10 @@ impl FindingItem {
                 .as_ref()
                 .map(|id| (escape_text(id), url("/case", &[("id", id)]))),
             model: facts.model_version().as_deref().map(escape_text),
-            owner: status.lifecycle.owner.map(escape_text),
+            owner: status
+                .lifecycle
+                .owner
+                .map(|owner| Frame::current().person(owner)),
             found: format_time(Micros(status.finding.found)),
             closing,
             basis: facts.basis.clone(),
@@ -246,9 +250,25 @@ impl Console {
             ))
         });
 
+        let frame = Frame::current();
+        let is_for_user = |status: &&FindingStatus<'_>| {
+            let facts = &status.finding.facts;
+            match status.lifecycle.owner {
+                Some(owner) => owner == frame.actor(),
+                None if facts.is_on_chat_strays() => frame.may_append(),
+                None => frame.may_resolve() && store.may_close(frame.actor(), NOW, facts),
+            }
+        };
+
         // The newest of each kind come first, so that violations do not crowd out drift.
         let mut ranked: Vec<_> = by_kind()
-            .flat_map(|findings| findings.iter().enumerate().take(OVERVIEW_MAX))
+            .flat_map(|findings| {
+                findings
+                    .iter()
+                    .filter(is_for_user)
+                    .enumerate()
+                    .take(OVERVIEW_MAX)
+            })
             .collect();
         ranked.sort_by_key(|(rank, _)| *rank);
         ranked.truncate(OVERVIEW_MAX.max(by_kind().count()));

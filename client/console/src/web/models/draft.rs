@@ -53,6 +53,24 @@ impl MandateDraft {
         read().with_context(|| format!("cannot read `{}`", path.display()))
     }
 
+    /// Returns every draft, with the model version that it is for.
+    pub(super) fn all(folder: &Path) -> anyhow::Result<Vec<(Subject, Self)>> {
+        let mut drafts = Vec::new();
+        for file in std::fs::read_dir(folder.join(DIRECTORY))
+            .into_iter()
+            .flatten()
+        {
+            let path = file?.path();
+            if path.extension().is_some_and(|ending| ending == "json") {
+                let draft: Self = serde_json::from_slice(&std::fs::read(path)?)?;
+                let subject = candor_records::parse_subject(&draft.model);
+                drafts.push((subject.map_err(anyhow::Error::msg)?, draft));
+            }
+        }
+        drafts.sort_by(|(left, _), (right, _)| left.cmp(right));
+        Ok(drafts)
+    }
+
     /// Returns the draft that the form's page showed, and fails if it has changed since.
     fn read_unchanged(
         folder: &Path,

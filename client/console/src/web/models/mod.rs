@@ -23,6 +23,7 @@ mod terms;
 mod tests;
 mod uses;
 mod version;
+pub(super) mod waiting;
 mod withdrawal;
 
 use super::access::session::User;

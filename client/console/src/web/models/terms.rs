@@ -110,8 +110,17 @@ impl Proposal {
         }
 
         let mut requires = take_object(&mut terms, "requires");
+        let results = take(&mut terms, "bounds", results_inputs);
+        let allowed = results
+            .iter()
+            .flatten()
+            .flat_map(|(_, text)| split_list(text));
+        let allowed: Vec<_> = allowed.collect();
         let taken = [
-            take(&mut terms, "bounds", results_inputs),
+            results,
+            take(&mut terms, "bounds", |bound| {
+                reviewed_inputs(bound, &allowed)
+            }),
             take(&mut terms, "bounds", confidence_inputs),
             take(&mut terms, "authorities", authority_inputs),
             take(&mut requires, "records", outcome_inputs),
@@ -164,6 +173,28 @@ fn parse_bounds(form: &Fields) -> anyhow::Result<Vec<Value>> {
     let results = chosen(form, "results");
     if !results.is_empty() {
         bounds.push(json!({"field": "prediction", "one_of": results}));
+    }
+
+    // Any result that the form did not offer needs a review too.
+    let reviewed = form.all("reviewed");
+    if !reviewed.is_empty() {
+        let message = "Enter the hours within which a person must review these results.";
+        let hours = parse_hours(form, "reviewed-hours")?;
+        let hours = hours.ok_or_else(|| invalid("reviewed-hours", message))?;
+        let known = if results.is_empty() {
+            form.all("offered")
+        } else {
+            &results
+        };
+        let others: Vec<_> = known
+            .iter()
+            .filter(|result| !reviewed.contains(result))
+            .collect();
+        if others.is_empty() {
+            let message = "Name a result that needs no review, under the allowed results.";
+            return Err(invalid("results", message));
+        }
+        bounds.push(json!({"field": "prediction", "one_of": others, "review_within_hours": hours}));
     }
 
     let review = parse_hours(form, "review-hours")?;
@@ -259,6 +290,30 @@ fn results_inputs(bound: &Value) -> Option<Inputs> {
     let results = join_list(bound.get("one_of")?).filter(|text| !text.is_empty())?;
     let is_exact = has_only(bound, &["field", "one_of"]) && bound.get("field")? == "prediction";
     is_exact.then(|| vec![("results", results)])
+}
+
+/// Returns the inputs for a bound that sends some of the allowed results to review.
+fn reviewed_inputs(bound: &Value, allowed: &[String]) -> Option<Inputs> {
+    let exempt = bound.get("one_of")?;
+    let hours = bound.get("review_within_hours")?.as_u64()?;
+    let listed = exempt.as_array()?;
+    let (others, reviewed): (Vec<_>, Vec<_>) = allowed
+        .iter()
+        .partition(|result| listed.iter().any(|item| item == *result));
+
+    let is_exact = has_only(bound, &["field", "one_of", "review_within_hours"])
+        && bound.get("field")? == "prediction"
+        && *exempt == json!(others)
+        && !others.is_empty()
+        && !reviewed.is_empty();
+    let ticks = reviewed
+        .into_iter()
+        .map(|result| ("reviewed", result.clone()));
+    is_exact.then(|| {
+        ticks
+            .chain([("reviewed-hours", hours.to_string())])
+            .collect()
+    })
 }
 
 /// Returns the inputs for a bound on the confidence, if they can express all of it.

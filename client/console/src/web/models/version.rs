@@ -379,6 +379,13 @@ impl VersionPage {
         results
     }
 
+    fn is_reviewed(&self, result: &str) -> bool {
+        self.terms
+            .all("reviewed")
+            .iter()
+            .any(|reviewed| reviewed == result)
+    }
+
     /// Like [`Self::result_choices`], with those that the model's vocabulary names.
     fn meaning_choices(&self) -> BTreeSet<String> {
         let mut results = self.result_choices();

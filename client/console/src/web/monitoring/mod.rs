@@ -17,7 +17,6 @@ pub(super) mod queries;
 
 pub(super) fn routes() -> Router<Arc<Console>> {
     Router::new()
-        .route("/", get(overview::overview))
         .route("/fairness", get(fairness::page).post(fairness::start))
         .route("/drift", get(drift::page))
         .route("/queries", get(queries::list))

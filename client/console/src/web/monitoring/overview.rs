@@ -1,31 +1,26 @@
-//! The overview page: what needs attention, the state of the audit trail, and key figures.
+//! The three verdicts on the audit trail, which the inbox shows in one line.
+
+use std::sync::Arc;
 
 use askama::Template;
-use axum::extract::State;
 use candor_ledger::escape::escaped;
 use candor_records::findings::Kind;
 use candor_records::mandate::Rating;
 use tokio::task::block_in_place;
 
-use super::figures::Figures;
-use super::panels::Tile;
 use crate::findings::Disposition;
-use crate::governance::{GOVERNED, Verdicts};
+use crate::governance::{GOVERNED, Judge, Verdicts};
 use crate::numbering::Numbering;
 use crate::replica::expired_cases::ExpiredCases;
 use crate::replica::{CheckResult, Snapshot};
 use crate::reports::verdict::{Verdict, governed};
-use crate::web::access::session::User;
-use crate::web::findings::attention::Attention;
+use crate::web::Console;
 use crate::web::findings::governed::{GovernedBar, lacks_only_approvals};
 use crate::web::findings::verdicts::selected_period;
-use crate::web::page::chart::Chart;
-use crate::web::page::error::{PageResult, render};
 use crate::web::page::frame::Frame;
 use crate::web::page::range::Range;
 use crate::web::page::unit::{format_thousands, format_time, pluralize, with_plain_times};
 use crate::web::page::view::View;
-use crate::web::{Console, Shared};
 
 /// The range on which the page opens, if that has any case.
 const RECENT: &str = "90d";
@@ -34,102 +29,91 @@ const EXPIRY_URL: &str = "/retention#expiry";
 
 #[derive(Default, Template)]
 #[template(path = "overview.html")]
-struct OverviewPage {
-    attention: Attention,
+pub(in crate::web) struct Overview {
     verdicts: Vec<Verdict>,
     /// The cases behind the last verdict.
     bar: Option<GovernedBar>,
     /// Whether nothing has been recorded yet.
-    is_new: bool,
-    has_approval: bool,
-    /// The cases that have expired, such as `2 cases`, if any have.
-    expired: Option<String>,
-    tiles: Vec<Tile>,
-    charts: Vec<Chart>,
-    as_of: String,
+    pub(in crate::web) is_new: bool,
 }
 
-pub(in crate::web) async fn overview(State(console): Shared, _: User) -> PageResult {
-    let attention = console.attention().await;
-    let mut unaltered = unaltered(&console);
-    if let Err(error) = console.replica.snapshot() {
-        // A corrupt segment yields no statistics, so show only the error.
+/// Returns the frame of a page that opens on the recent cases, if there are any.
+pub(in crate::web) async fn recent_frame(console: &Console) -> anyhow::Result<Arc<Frame>> {
+    let frame = Frame::current();
+    if frame.has_chosen_range() {
+        return Ok(frame);
+    }
+
+    let recent = Range::parse(RECENT, &frame.zone)?;
+    let period = Some(recent.period());
+    let (_, _, tally) = console
+        .query_verdicts(|verdicts| verdicts.tally(period))
+        .await?;
+    Ok(if tally.has_cases() {
+        frame.with_default_range(recent)
+    } else {
+        frame
+    })
+}
+
+impl Overview {
+    /// A corrupt segment yields no statistics, so this has only the error.
+    pub(in crate::web) fn of_corrupt_replica(console: &Console, error: &anyhow::Error) -> Self {
+        let mut unaltered = unaltered(console);
         unaltered.passed = Some(false);
         "No.".clone_into(&mut unaltered.answer);
         unaltered.add_reason(format!("{error:#}."), None);
-        return render(&OverviewPage {
-            attention,
+        Self {
             verdicts: vec![unaltered],
-            ..OverviewPage::default()
-        });
-    }
-
-    let mut frame = Frame::current();
-    if !frame.has_chosen_range() {
-        let recent = Range::parse(RECENT, &frame.zone)?;
-        let period = Some(recent.period());
-        let (_, _, tally) = console
-            .query_verdicts(|verdicts| verdicts.tally(period))
-            .await?;
-        if tally.has_cases() {
-            frame = frame.with_default_range(recent);
+            ..Self::default()
         }
     }
-    frame
-        .scope(Box::pin(figures_page(&console, attention, unaltered)))
-        .await
+
+    pub(in crate::web) async fn load(console: &Console) -> anyhow::Result<(Self, View, Judge)> {
+        let select = |verdicts: &Verdicts<'_>| {
+            Ok((verdicts.tally(selected_period())?, verdicts.tally(None)?))
+        };
+        let (view, judge, (tally, of_all_time)) = console.query_verdicts(select).await?;
+
+        let awaits_first_approval = !judge.models.has_approval() && lacks_only_approvals(&tally);
+        let mut governed = if awaits_first_approval {
+            Verdict::new("Governed?", None, "Not yet.")
+        } else if console.rests_on_retraction(&view.snapshot, &judge, &tally)? {
+            let mut verdict = Verdict::new("Governed?", None, &format!("{}.", Rating::AsStated));
+            let text = "Further cases would not have passed, but their import was retracted.";
+            verdict.add_reason(text.to_owned(), Some("/queries/retractions".to_owned()));
+            verdict
+        } else {
+            governed(&tally, view.tables.is_pruned())
+        };
+        if !awaits_first_approval {
+            let hidden =
+                of_all_time.count(GOVERNED, Rating::No) - tally.count(GOVERNED, Rating::No);
+            note_violations(&mut governed, console, hidden);
+        }
+        note_expired_cases(&mut governed, &view.snapshot);
+
+        let overview = Self {
+            verdicts: vec![unaltered(console), completeness(&view)?, governed],
+            bar: GovernedBar::new(&tally, awaits_first_approval),
+            is_new: !of_all_time.has_cases() && view.snapshot.expiries.removed.is_empty(),
+        };
+        Ok((overview, view, judge))
+    }
+
+    /// Nobody should have to open the details to learn that the ledger was altered.
+    fn is_open(&self) -> bool {
+        let unaltered = self.verdicts.first();
+        unaltered.is_some_and(|verdict| verdict.passed == Some(false))
+    }
 }
 
-async fn figures_page(console: &Console, attention: Attention, unaltered: Verdict) -> PageResult {
-    let frame = Frame::current();
-    let select =
-        |verdicts: &Verdicts<'_>| Ok((verdicts.tally(selected_period())?, verdicts.tally(None)?));
-    let (view, judge, (tally, of_all_time)) = console.query_verdicts(select).await?;
-    let figures = Figures::load_with_reviews(&view, &frame.range).await?;
-
-    let awaits_first_approval = !judge.models.has_approval() && lacks_only_approvals(&tally);
-    let bar = GovernedBar::new(&tally, awaits_first_approval);
-    let mut governed = if awaits_first_approval {
-        Verdict::new("Governed?", None, "Not yet.")
-    } else if console.rests_on_retraction(&view.snapshot, &judge, &tally)? {
-        let mut verdict = Verdict::new("Governed?", None, &format!("{}.", Rating::AsStated));
-        let text = "Further cases would not have passed, but their import was retracted.";
-        verdict.add_reason(text.to_owned(), Some("/queries/retractions".to_owned()));
-        verdict
-    } else {
-        governed(&tally, view.tables.is_pruned())
-    };
-    if !awaits_first_approval {
-        let hidden = of_all_time.count(GOVERNED, Rating::No) - tally.count(GOVERNED, Rating::No);
-        note_violations(&mut governed, console, hidden);
+fn class(verdict: &Verdict) -> &'static str {
+    match verdict.passed {
+        Some(true) => "ok",
+        Some(false) => "bad",
+        None => "warn",
     }
-    let expired = note_expired_cases(&mut governed, &view.snapshot);
-
-    render(&OverviewPage {
-        attention,
-        verdicts: vec![unaltered, completeness(&view)?, governed],
-        is_new: !of_all_time.has_cases() && view.snapshot.expiries.removed.is_empty(),
-        has_approval: judge.models.has_approval(),
-        expired,
-        bar,
-        tiles: vec![
-            figures.decisions_tile(),
-            figures.calls_tile(),
-            figures.errors_tile(),
-            figures.latency_tile(),
-            figures.cost_tile(),
-            figures.hit_rate_tile(),
-        ],
-        charts: vec![
-            figures.volume_chart(),
-            figures.latency_chart(),
-            figures.errors_chart(),
-            figures.cost_chart(),
-            figures.hit_rate_chart(),
-            figures.overrides_chart(),
-        ],
-        as_of: view.snapshot.as_of(),
-    })
 }
 
 /// Tells open violations from closed ones. `hidden` counts the cases outside the time range.
@@ -168,20 +152,21 @@ fn note_violations(governed: &mut Verdict, console: &Console, hidden: u64) {
     }
 }
 
-/// Keeps expiry from improving the verdict "Governed?". Returns the number of expired cases in words.
-fn note_expired_cases(governed: &mut Verdict, snapshot: &Snapshot) -> Option<String> {
+/// Keeps expiry from improving the verdict "Governed?".
+fn note_expired_cases(governed: &mut Verdict, snapshot: &Snapshot) {
     let range = &Frame::current().range;
     let expired = ExpiredCases::of(snapshot)
         .within(range.since, range.until)
         .sums();
-    let text = expired.note()?;
+    let Some(text) = expired.note() else {
+        return;
+    };
     if governed.passed == Some(true) && expired.ungoverned > 0 {
         governed.passed = None;
         "Only for the cases that remain.".clone_into(&mut governed.answer);
     }
 
     governed.add_reason(text, Some(EXPIRY_URL.to_owned()));
-    Some(pluralize(expired.cases, "case"))
 }
 
 /// Answers "Unaltered?" from the last check, the last refresh and the nodes' responses.
@@ -294,11 +279,12 @@ fn completeness_verdict(sums: &Numbering, unnumbered: u64) -> Verdict {
     if unnumbered > 0 {
         if verdict.passed == Some(true) {
             verdict.passed = None;
-            "Only for numbered records.".clone_into(&mut verdict.answer);
+            "Only for what can be counted.".clone_into(&mut verdict.answer);
         }
         let text = format!(
-            "{} of decisions and calls came without a sequence number, so the ledger cannot show \
-             whether any are missing. The gateway and the buffered SDK number theirs.",
+            "{} of decisions and calls came without a running number, so the ledger cannot show \
+             whether any are missing. Model calls through the gateway have one, and so has what \
+             programs send without waiting for the ledger.",
             pluralize(unnumbered, "record")
         );
         verdict.add_reason(text, None);
@@ -318,8 +304,7 @@ fn numbering_verdict(sums: &Numbering) -> Verdict {
     if numbered == 0 {
         let mut verdict = Verdict::new("Complete?", None, "Not evidenced.");
         verdict.add_reason(
-            "No gateway or buffered SDK has numbered a record more than ten minutes ago."
-                .to_owned(),
+            "No record with a running number is more than ten minutes old.".to_owned(),
             None,
         );
         return verdict;
@@ -328,7 +313,7 @@ fn numbering_verdict(sums: &Numbering) -> Verdict {
     let (passed, answer) = match (recorded < numbered || without_outcome > 0, other_actors > 0) {
         (true, _) => (Some(false), "No."),
         (false, true) => (None, "Not evidenced."),
-        (false, false) => (Some(true), "Yes, for numbered records."),
+        (false, false) => (Some(true), "Yes, for what was counted."),
     };
     let mut verdict = Verdict::new("Complete?", passed, answer);
     if other_actors > 0 {
@@ -342,7 +327,7 @@ fn numbering_verdict(sums: &Numbering) -> Verdict {
     let [recorded, numbered] =
         [recorded, numbered].map(|count| format_thousands(&count.to_string()));
     let text = format!(
-        "{recorded} of the {numbered} records that gateways and buffered SDKs numbered are in the \
+        "{recorded} of the {numbered} records that gateways and programs counted are in the \
          ledger ({share} %); {without_outcome} of them have no known outcome. Calls that bypass \
          both are not counted, and the loss of a source's newest records leaves no gap."
     );

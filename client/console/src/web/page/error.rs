@@ -70,5 +70,5 @@ pub(in crate::web) fn describe_cause(error: &(dyn std::error::Error + 'static)) 
 pub(in crate::web) type PageResult = Result<Html<String>, PageError>;
 
 pub(in crate::web) fn render(page: &impl Template) -> PageResult {
-    Ok(Html(page.render()?))
+    Ok(Html(super::terms::explain(page.render()?)))
 }

@@ -9,6 +9,9 @@ use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use candor_client::Caller;
+use candor_ledger::escape::escaped;
+use candor_ledger::rules::roles::{NOW, Role, Roles};
+use candor_records::settings::People;
 use candor_records::zone::Zone;
 
 use super::error::PageError;
@@ -38,8 +41,11 @@ const TIMED: [&str; 9] = [
 /// The pages that read every entry of their range. On a large ledger, they open on its newest days.
 const SCANNING: [&str; 3] = ["/cache", "/dashboards/calls", "/models"];
 
-/// The cookie with the IANA name of the user's time zone.
+/// The cookie with the IANA name of the time zone that the user has chosen.
 pub(in crate::web) const ZONE_COOKIE: &str = "candor-console-zone";
+
+/// The same for the browser's zone, which applies only while the settings have none.
+const BROWSER_ZONE_COOKIE: &str = "candor-console-browser-zone";
 
 tokio::task_local! {
     static FRAME: Arc<Frame>;
@@ -68,6 +74,8 @@ pub(crate) struct Identity {
     pub(crate) user: String,
     /// `None` if the nodes do not tell a token its rights.
     caller: Option<Caller>,
+    roles: Arc<Roles>,
+    people: People,
 }
 
 /// The middleware that provides [`Frame::current`].
@@ -76,22 +84,33 @@ pub(in crate::web) async fn provide(
     request: Request,
     next: Next,
 ) -> Response {
-    let identify = |(user, caller)| Identity {
-        tenant: console.replica.client.tenant().to_owned(),
-        user,
-        caller,
-    };
     let params = Query::<Vec<(String, String)>>::try_from_uri(request.uri());
     let settings = console.replica.settings().unwrap_or_default();
     let shared_zone = settings.organisation().zone();
-    let zone = cookie(request.headers(), ZONE_COOKIE).and_then(|name| Zone::named(&name));
+    let [chosen_zone, browser_zone] = [ZONE_COOKIE, BROWSER_ZONE_COOKIE]
+        .map(|name| cookie(request.headers(), name).and_then(|zone| Zone::named(&zone)));
+
+    let mut identity = None;
+    if let Some((user, caller)) = console.sessions.holder(request.headers()) {
+        identity = Some(Identity {
+            tenant: console.replica.client.tenant().to_owned(),
+            user,
+            caller,
+            roles: console.roles.current(&console.replica).await,
+            people: settings.get().ok().flatten().unwrap_or_default(),
+        });
+    }
+
     let mut frame = Frame {
-        identity: console.sessions.holder(request.headers()).map(identify),
+        identity,
         path: navigation::current_path(request.uri().path()),
         params: params.map(|params| params.0).unwrap_or_default(),
         range: Range::default(),
         has_shared_zone: shared_zone.is_some(),
-        zone: zone.or(shared_zone).unwrap_or_default(),
+        zone: chosen_zone
+            .or(shared_zone)
+            .or(browser_zone)
+            .unwrap_or_default(),
         refused: request.extensions().get().cloned(),
     };
 
@@ -179,10 +198,27 @@ impl Frame {
         navigation::item_path(&self.path) == item
     }
 
-    pub(crate) fn tabs(&self) -> Vec<navigation::Tab> {
-        let mut tabs = navigation::tabs_for(&self.path).to_vec();
-        tabs.retain(|(path, _)| *path != "/erase" || self.may_write());
-        tabs
+    pub(crate) fn tabs(&self) -> &'static [navigation::Tab] {
+        navigation::tabs_for(&self.path)
+    }
+
+    /// Returns the URL of another tab, with this page's time range and filter.
+    pub(crate) fn tab_link(&self, path: &str) -> String {
+        let filter = ["model", "environment"].map(|name| (name, self.param(name)));
+        self.link(&url(path, &filter))
+    }
+
+    /// Returns the name that the settings give an actor, which is empty if they give none.
+    pub(crate) fn displayed_name(&self, actor: &str) -> &str {
+        let people = self.identity.iter().flat_map(|own| &own.people.persons);
+        let mut names = people.filter(|person| person.actor == actor);
+        names.next().map_or("", |person| &person.name)
+    }
+
+    /// Names an actor for people.
+    pub(crate) fn person(&self, actor: &str) -> String {
+        let name = Some(self.displayed_name(actor)).filter(|name| !name.is_empty());
+        escaped(name.unwrap_or(actor)).to_string()
     }
 
     /// Returns the actor of the user's token, which is empty if it is unknown.
@@ -194,9 +230,42 @@ impl Frame {
         self.may(&["append", "write"])
     }
 
-    /// Returns whether the user may erase, revoke, and lift holds.
+    /// Returns whether the user may revoke answers and change settings of this console.
     pub(crate) fn may_write(&self) -> bool {
         self.may(&["write"])
+    }
+
+    pub(crate) fn may_review(&self) -> bool {
+        self.may_append() && self.has_duty(Role::Review)
+    }
+
+    pub(crate) fn may_approve(&self) -> bool {
+        self.may_append() && self.has_duty(Role::Approve)
+    }
+
+    pub(crate) fn may_resolve(&self) -> bool {
+        self.may_write() && self.has_duty(Role::Resolve)
+    }
+
+    pub(crate) fn may_retract(&self) -> bool {
+        self.may_write() && self.has_duty(Role::Retract)
+    }
+
+    pub(crate) fn may_lift_hold(&self) -> bool {
+        self.may_write() && self.has_duty(Role::LiftHold)
+    }
+
+    pub(crate) fn may_erase(&self) -> bool {
+        self.may_write() && self.roles_allow(Roles::may_erase)
+    }
+
+    fn has_duty(&self, role: Role) -> bool {
+        self.roles_allow(|roles, actor| roles.permits(actor, role, NOW))
+    }
+
+    fn roles_allow(&self, allows: impl FnOnce(&Roles, &str) -> bool) -> bool {
+        let known = self.identity.as_ref().zip(self.caller());
+        known.is_none_or(|(identity, caller)| allows(&identity.roles, &caller.actor))
     }
 
     pub(crate) fn may_read_contents(&self) -> bool {

@@ -21,7 +21,7 @@ const fn item(path: &'static str, name: &'static str, icon: &'static str) -> Nav
 #[rustfmt::skip]
 pub(crate) const GROUPS: [(&str, &[NavigationItem]); 4] = [
     ("", &[
-        item("/", "Overview", "M4 4h7v9H4zM15 4h5v5h-5zM15 13h5v7h-5zM4 17h7v3H4z"),
+        item("/", "Inbox", "M3 13l3-8h12l3 8v6H3zM3 13h5l1 3h6l1-3h5"),
         item("/findings", "Findings", "M5 21V4h14l-3 4.5l3 4.5H5"),
     ]),
     ("Activity", &[
@@ -50,9 +50,9 @@ pub(crate) type Tab = (&'static str, &'static str);
 /// The pages of each such item. The item leads to the first.
 #[rustfmt::skip]
 const TABS: [&[Tab]; 4] = [
-    &[("/cases", "Cases"), ("/dashboards/reviews", "Reviews"), ("/search", "Search")],
+    &[("/cases", "Cases"), ("/dashboards/reviews", "Reviews")],
     &[("/fairness", "Fairness"), ("/drift", "Drift")],
-    &[("/access-request", "Access request"), ("/erase", "Erase a person"), ("/retention", "Retention")],
+    &[("/access-request", "A person"), ("/retention", "Retention")],
     &[("/queries", "Saved queries"), ("/sql", "SQL"), ("/entries", "Ledger entries")],
 ];
 
@@ -106,8 +106,9 @@ pub(in crate::web) fn item_path(path: &str) -> String {
     let page = match path.split('/').nth(1).unwrap_or_default() {
         "dashboards" => path.to_owned(),
         "cached-answers" => "/cache".to_owned(),
-        "case" | "trace" => "/cases".to_owned(),
+        "case" | "search" | "trace" => "/cases".to_owned(),
         "entry" => "/entries".to_owned(),
+        "erase" => "/access-request".to_owned(),
         "finding" => "/findings".to_owned(),
         "model" => "/models".to_owned(),
         first => format!("/{first}"),

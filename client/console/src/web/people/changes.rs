@@ -10,15 +10,17 @@ use axum::response::Redirect;
 use candor_client::{Caller, Client};
 use candor_ledger::fingerprint::name_problem;
 use candor_ledger::rules::roles::{NOW, Role, RoleChange, SIGN_IN_PREFIX};
+use candor_records::settings::{People, Person, Section};
 use candor_storage::file::AtomicWrite;
 
 use super::invitation::{self, Invitation};
 use super::members::{Member, members};
+use crate::settings::Change;
 use crate::web::access::membership::right_for;
 use crate::web::access::session;
 use crate::web::access::submission::{Outcome, Submission};
 use crate::web::page::error::PageError;
-use crate::web::page::form::{Fields, invalid};
+use crate::web::page::form::{Fields, InField as _, invalid};
 use crate::web::page::frame::Frame;
 use crate::web::page::origin::secure_attribute;
 use crate::web::page::status::Status;
@@ -41,6 +43,7 @@ pub(super) async fn invite(
     let client = submission.user.client.clone();
     let actor = parse_name(&submission.fields)?;
     let roles = parse_ticks(&submission.fields);
+    let displayed = submission.fields.optional("displayed");
 
     let address = console.base_path.address(&headers);
     let is_loopback = secure_attribute(&headers).is_empty();
@@ -49,6 +52,10 @@ pub(super) async fn invite(
         let _changing = shared.tasks.settings.lock().await;
         replace_unaccepted(&shared, &client, &actor).await?;
         require_unused(&shared, &client, &actor).await?;
+
+        if displayed.is_some() {
+            set_displayed_name(&client, &actor, displayed).await?;
+        }
 
         // The roles come first, so that the token is never without its limits.
         let held = held_roles(&client, &actor).await?;
@@ -112,6 +119,10 @@ pub(super) async fn set_roles(
             "Somebody changed the roles of {actor} since you opened this page. Nothing was saved."
         );
 
+        if form.has("displayed") {
+            set_displayed_name(&client, actor, form.optional("displayed")).await?;
+        }
+
         let may_issue = client
             .caller()
             .await?
@@ -159,7 +170,7 @@ pub(super) async fn remove(
         let member = find(&shared, &client, &actor).await?;
         ensure!(
             !is_own && !member.is_built_in,
-            "Removing {actor} could lock you out or stop a server, so it needs `candor token revoke`."
+            "Removing {actor} could lock you out or stop a server, so only an operator can do it."
         );
 
         end_access(&shared, &client, &member).await?;
@@ -187,6 +198,7 @@ pub(super) async fn take_name(
     console.require_administrator().await?;
     let client = submission.user.client.clone();
     let actor = parse_name(&submission.fields)?;
+    let displayed = submission.fields.optional("displayed");
 
     let shared = Arc::clone(&console);
     let change = async move {
@@ -197,6 +209,10 @@ pub(super) async fn take_name(
             "Nothing was changed: you have a name already."
         );
         require_unused(&shared, &client, &actor).await?;
+
+        if displayed.is_some() {
+            set_displayed_name(&client, &actor, displayed).await?;
+        }
 
         let roles = held_roles(&client, &former.actor).await?;
         change_roles(&client, &actor, &held_roles(&client, &actor).await?, &roles).await?;
@@ -223,6 +239,49 @@ pub(super) async fn take_name(
     submission.once(&console, PAGE, change).await
 }
 
+/// Gives the administrator a token like any colleague's, because the link changes at each start.
+pub(super) async fn create_own_token(
+    State(console): Shared,
+    submission: Submission,
+) -> Result<Redirect, PageError> {
+    console.require_administrator().await?;
+    let client = submission.user.client.clone();
+    let change = async move {
+        let own = client.caller().await?.unwrap_or_default();
+        let (token, _) = client.admin().create_token(&own).await?;
+
+        let text = "Save this token in your password manager now: it is not shown again. It signs \
+                    you in after a restart.";
+        let mut outcome = Outcome::new(Status::Ok, text.to_owned());
+        outcome.details.push(("Token", vec![token.to_string()]));
+        Ok(outcome)
+    };
+    submission.once(&console, PAGE, change).await
+}
+
+async fn set_displayed_name(
+    client: &Client,
+    actor: &str,
+    name: Option<String>,
+) -> anyhow::Result<()> {
+    let settings = Box::pin(client.settings()).await?;
+    let former: People = settings.get().ok().flatten().unwrap_or_default();
+    let is_own = |person: &Person| person.actor == actor;
+    let shown = former.persons.iter().find(|person| is_own(person));
+    if shown.map(|person| &person.name) == name.as_ref() {
+        return Ok(());
+    }
+
+    let mut people = former;
+    people.persons.retain(|person| !is_own(person));
+    people.persons.extend(name.map(|name| Person {
+        actor: actor.to_owned(),
+        name,
+    }));
+    let change = Change::of(settings.revision(Section::People), &people).in_field("displayed")?;
+    change.save(client).await.map(drop)
+}
+
 /// Returns whether the user is the unnamed administrator whom the console's link signs in.
 pub(super) fn may_take_name(console: &Console, actor: &str) -> bool {
     actor == UNNAMED && console.link_client.lock().is_some()
@@ -232,7 +291,7 @@ fn parse_name(form: &Fields) -> anyhow::Result<String> {
     let name = form.get("name");
     // Lists of actors are separated by commas.
     if name_problem(name).is_some() || name.contains(',') || name.starts_with(SIGN_IN_PREFIX) {
-        let message = "Enter a name without spaces, commas or accents, such as anna.berg or an e-mail address.";
+        let message = "Enter a name without spaces, commas or accents, such as anna.berg or an e-mail address. The displayed name can have any letters.";
         return Err(invalid("name", message));
     }
     Ok(name.to_owned())

@@ -29,8 +29,14 @@ struct PeoplePage {
     may_change_roles: bool,
     /// Creating and revoking tokens needs the right `admin`.
     may_change_access: bool,
-    may_take_name: bool,
+    own: OwnAccess,
     guard: HiddenFields,
+}
+
+/// What the administrator whom the printed link signs in can do about that.
+struct OwnAccess {
+    may_take_name: bool,
+    has_link: bool,
 }
 
 pub(super) fn routes() -> Router<Arc<Console>> {
@@ -39,6 +45,7 @@ pub(super) fn routes() -> Router<Arc<Console>> {
         .route("/people/invite", post(changes::invite))
         .route("/people/application", post(changes::add_application))
         .route("/people/name", post(changes::take_name))
+        .route("/people/token", post(changes::create_own_token))
         .route("/people/roles", post(changes::set_roles))
         .route("/people/remove", post(changes::remove))
         .route(
@@ -57,9 +64,33 @@ async fn page(State(console): Shared, user: User, Query(done): Query<OutcomePara
         members: members(&console, &user.client).await?,
         may_change_roles,
         may_change_access: may_change_roles && has_right,
-        may_take_name: has_right && changes::may_take_name(&console, &user.actor),
+        own: OwnAccess {
+            may_take_name: has_right && changes::may_take_name(&console, &user.actor),
+            has_link: has_right && is_linked(&console, &user.actor).await,
+        },
         guard: HiddenFields::new(&user),
     })
+}
+
+async fn is_linked(console: &Console, actor: &str) -> bool {
+    let Some(client) = console.link_client.lock().clone() else {
+        return false;
+    };
+    let linked = super::access::session::caller(&client).await;
+    linked.is_some_and(|linked| linked.actor == actor)
+}
+
+/// Returns whether only the printed link signs this user in, which a restart replaces.
+pub(super) async fn depends_on_link(console: &Console, user: &User) -> bool {
+    let is_administrator = Frame::current()
+        .caller()
+        .is_some_and(|caller| caller.may("admin"));
+    if !is_administrator || !is_linked(console, &user.actor).await {
+        return false;
+    }
+    let members = members(console, &user.client).await.unwrap_or_default();
+    let own = members.iter().find(|member| member.actor == user.actor);
+    own.is_some_and(|own| own.tokens.len() == 1)
 }
 
 fn role_choices() -> Vec<(&'static str, &'static str)> {

@@ -29,6 +29,7 @@ struct HandoverPage {
     warnings: Vec<String>,
     /// The report in base64. The page carries it, so that the console keeps no copy of its contents.
     report: String,
+    file_stem: String,
 }
 
 pub(in crate::web) fn page(mut report: Report) -> PageResult {
@@ -42,6 +43,7 @@ pub(in crate::web) fn page(mut report: Report) -> PageResult {
         verdict: report.verdict.lines(candor_runtime::now(), "the report"),
         warnings: report.warnings,
         has_case_file: report.has_case_file,
+        file_stem: report.file_stem,
         report: base64(report.html.as_bytes()),
     })
 }

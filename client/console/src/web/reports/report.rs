@@ -1,10 +1,11 @@
 //! The report form and the report download.
 
-use anyhow::anyhow;
+use anyhow::{Context as _, anyhow};
 use askama::Template;
 use axum::Form;
 use axum::extract::{Query, State};
 use axum::response::Response;
+use candor_runtime::now;
 use clap::ValueEnum as _;
 use serde::Deserialize;
 
@@ -71,6 +72,7 @@ pub(in crate::web) async fn report(
 ) -> Result<Response, PageError> {
     let mut args = ReportArgs::default();
     let mut shows_verdict = false;
+    let mut is_last_quarter = false;
     let laws = Law::built_in()?;
     for (name, value) in form {
         let text = Some(zoned_bound(&name, value.trim(), &Frame::current().zone))
@@ -86,6 +88,7 @@ pub(in crate::web) async fn report(
             "include" => args.include.push(value),
             "contents" => args.contents = true,
             "check" => shows_verdict = !value.is_empty(),
+            "period" => is_last_quarter = value == "last-quarter",
             "no_proof" => args.no_proof = true,
             "disclose" => {
                 let disclosure = Disclosure::from_str(&value, false);
@@ -97,6 +100,14 @@ pub(in crate::web) async fn report(
             "law" => return Err(anyhow!("unknown law `{value}`").into()),
             _ => {}
         }
+    }
+
+    if is_last_quarter {
+        let zone = &Frame::current().zone;
+        let (first, last) = quarter_before(&zone.day(now())).context("today has no date")?;
+        args.filter.since = Some(zoned_bound("since", &first, zone));
+        args.filter.until = Some(zoned_bound("until", &last, zone));
+        shows_verdict = true;
     }
 
     let filter = &args.filter;
@@ -119,9 +130,19 @@ pub(in crate::web) async fn report(
         config: &console.config,
     };
     let report = args.report(&sources, None).await?;
-    Ok(file(
-        report.html.into(),
-        "text/html; charset=utf-8",
-        "report.html",
-    ))
+    let name = format!("{}.html", report.file_stem);
+    Ok(file(report.html.into(), "text/html; charset=utf-8", &name))
+}
+
+/// Returns the first and the last day of the quarter before a day such as `2027-02-14`.
+fn quarter_before(day: &str) -> Option<(String, String)> {
+    let year: u32 = day.get(..4)?.parse().ok()?;
+    let month: u32 = day.get(5..7)?.parse().ok()?;
+    let (year, first, last) = match month {
+        1..=3 => (year - 1, "10-01", "12-31"),
+        4..=6 => (year, "01-01", "03-31"),
+        7..=9 => (year, "04-01", "06-30"),
+        _ => (year, "07-01", "09-30"),
+    };
+    Some((format!("{year}-{first}"), format!("{year}-{last}")))
 }

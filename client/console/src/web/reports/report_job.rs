@@ -150,8 +150,11 @@ pub(in crate::web) async fn case_file(
     State(console): Shared,
     user: User,
 ) -> Result<Response, PageError> {
-    let cases = match console.reports.0.lock().get(&user.form_token) {
-        Some(job) if matches!(job.result, Some(Ok(_))) => Arc::clone(&job.cases),
+    let (cases, name) = match console.reports.0.lock().get(&user.form_token) {
+        Some(job) if let Some(Ok(report)) = &job.result => (
+            Arc::clone(&job.cases),
+            format!("{}.cases", report.file_stem),
+        ),
         _ => return Err(gone()),
     };
     let len = cases.metadata()?.len();
@@ -161,7 +164,7 @@ pub(in crate::web) async fn case_file(
         cases.read_exact_at(&mut chunk, offset).map(|()| chunk)
     });
 
-    let mut response = file(Vec::new(), "application/octet-stream", "report.cases");
+    let mut response = file(Vec::new(), "application/octet-stream", &name);
     response
         .headers_mut()
         .insert(header::CONTENT_LENGTH, len.into());

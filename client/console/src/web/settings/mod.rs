@@ -283,6 +283,7 @@ fn title(version: &Version) -> &'static str {
         Section::SignIn => "Sign-in",
         Section::Approvers => "Earlier approvers",
         Section::Safeguards => "Safeguards",
+        Section::People => "Displayed names",
         Section::Fairness => "Analyses of fairness",
     }
 }

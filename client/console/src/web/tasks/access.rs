@@ -1,11 +1,12 @@
-//! Answers a person's request for access: what is held, the report, and the record of the answer.
+//! The page of a person: what is held, the answer to their request for access, a hold and an erasure.
 
 use anyhow::ensure;
 use askama::Template;
 use axum::Form;
 use axum::extract::{Query, State};
+use axum::http::Method;
 use axum::response::Redirect;
-use candor_client::internal::{PersonScope, person_scope};
+use candor_client::internal::{PersonScope, is_person_held, person_scope};
 use candor_client::{ChangeOptions, Client, Gap, NewRecord, Search};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::time::Micros;
@@ -13,10 +14,11 @@ use candor_records::inventory::Inventory;
 use candor_records::schema::{Field, RecordFields, RecordKind, Text, field};
 use candor_records::view::Record;
 use candor_runtime::now;
-use serde::Deserialize;
 use tokio::task::block_in_place;
 
 use super::candidates::{self, CandidateRow};
+use super::erase::Preview;
+use super::person_form::PersonForm;
 use super::{count, escape_text, format_thousands, pluralize, time};
 use crate::governance::Judge;
 use crate::replica::Snapshot;
@@ -26,11 +28,13 @@ use crate::sql::persons::pseudonyms;
 use crate::web::Shared;
 use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
+use crate::web::cases::first_words;
 use crate::web::page::error::{PageError, PageResult, render};
 use crate::web::page::form::invalid;
 use crate::web::page::frame::Frame;
 use crate::web::page::status::Status;
 use crate::web::page::unit::{display_name, format_time};
+use crate::web::page::view::View;
 
 /// The reason code of a record of kind `access` that answers a request.
 const REASON: &str = "access-request";
@@ -41,12 +45,14 @@ const RECEIVED: Field<Text> = Field::new("received");
 /// The number of cases and of answered requests that are listed.
 const LISTED_MAX: usize = 100;
 
+const ERASE: &str = "/erase/confirm";
+
 const DAY_MILLIS: u64 = 86_400_000;
 
 const CASES_SQL: &str = "
     SELECT r.decision, MIN(LEAST(r.occurred, r.time)) AS occurred, COUNT(*) AS records,
       COUNT(r.content) - COUNT(e.content) AS stored, COUNT(e.content) AS erased,
-      COUNT(CASE WHEN r.kind = 'access' AND r.reason_code = $reason THEN 1 END) AS answers, MIN(r.time) AS time
+      COUNT(CASE WHEN r.kind = 'access' AND r.reason_code = $reason THEN 1 END) AS answers
     FROM entries AS r
     LEFT JOIN (SELECT DISTINCT content FROM entries WHERE op = 'value.erase') AS e ON e.content = r.content
     WHERE concerns(r.line, $person) AND r.decision IS NOT NULL
@@ -58,6 +64,8 @@ struct AccessPage {
     outcome: Option<Outcome>,
     person: String,
     held: Option<PersonData>,
+    is_on_hold: bool,
+    erasure: Option<Preview>,
     candidates: Vec<CandidateRow>,
     candidate_count: usize,
     gaps: Vec<Gap>,
@@ -87,8 +95,8 @@ struct PersonData {
 
 struct Case {
     id: String,
+    first_words: String,
     occurred: String,
-    recorded: String,
     model: String,
     prediction: String,
     records: u64,
@@ -104,32 +112,23 @@ struct ClosedRequest {
     actor: String,
 }
 
-#[derive(Deserialize)]
-pub(super) struct PersonForm {
-    #[serde(default)]
-    person: String,
-}
-
-impl PersonForm {
-    /// Returns the person who was looked up, also if the form of the next step was refused.
-    pub(super) fn or_refused(&self, action: &str) -> String {
-        Frame::current()
-            .form(action)
-            .value_or("person", self.person.trim())
-    }
-}
-
 pub(super) async fn page(
     State(console): Shared,
     user: User,
+    method: Method,
     Query(done): Query<OutcomeParams>,
     Form(form): Form<PersonForm>,
 ) -> PageResult {
-    let person = form.or_refused("/access-request/answered");
+    let frame = Frame::current();
+    let mut actions = ["/access-request/answered", "/access-request/hold", ERASE].into_iter();
+    let refused = actions.find(|action| frame.form(action).is_refused());
+    let person = form.or_refused(refused.unwrap_or_default());
     let person = Some(person.as_str()).filter(|person| !person.is_empty());
     let view = console.view().await?;
 
     let mut held = None;
+    let mut is_on_hold = false;
+    let mut erasure = None;
     let mut unnamed = None;
     let mut scope = PersonScope::default();
     if let Some(person) = person {
@@ -137,7 +136,16 @@ pub(super) async fn page(
         let mut data = PersonData::load(&view.tables, &user.client, person).await?;
         data.add_linked(&scope, &user.client).await?;
         block_in_place(|| data.add_results(&view.tables.snapshot))?;
+        // Only a form can ask for a recorded read: another site cannot make a browser send one.
+        if form.show == "words" && method == Method::POST {
+            data.add_first_words(&view, &user.client).await?;
+        }
         held = Some(data);
+
+        is_on_hold = is_person_held(&user.client, person).await?;
+        if form.show == "erasure" || refused == Some(ERASE) {
+            erasure = Some(Box::pin(Preview::load(&console, &user, person)).await?);
+        }
     } else {
         unnamed = candidates::unnamed_share(&view.tables).await?;
     }
@@ -153,6 +161,8 @@ pub(super) async fn page(
         outcome: done.outcome(&console, &user),
         person: person.unwrap_or_default().to_owned(),
         held,
+        is_on_hold,
+        erasure,
         answered: closed_requests(&user.client, person).await?,
         today: Frame::current().zone.day(now()),
         guard: HiddenFields::new(&user),
@@ -306,36 +316,28 @@ impl PersonData {
                 with_contents.partition(|record| inventory.readable(**record).is_empty());
 
             let occurred = records.iter().map(|record| record.occurred()).min();
-            let recorded = entries.iter().map(|entry| entry.time).min();
-            let times = [occurred, recorded].map(Option::unwrap_or_default);
             let counts = [records.len(), stored.len(), erased.len()]
                 .map(|count| count.try_into().unwrap_or(u64::MAX));
-            self.add_case(id, times, counts);
+            self.add_case(id, occurred.unwrap_or_default(), counts);
         }
         Ok(())
     }
 
     /// Adds a row of [`CASES_SQL`].
-    fn add_row(&mut self, row: [Option<&str>; 7]) -> anyhow::Result<()> {
-        let [id, occurred, records, stored, erased, answers, recorded] = row;
+    fn add_row(&mut self, row: [Option<&str>; 6]) -> anyhow::Result<()> {
+        let [id, occurred, records, stored, erased, answers] = row;
         let records = count(records)?;
         self.has_data |= count(answers)? < records;
 
-        let times = [time(occurred)?, time(recorded)?];
         self.add_case(
             id.unwrap_or_default(),
-            times,
+            time(occurred)?,
             [records, count(stored)?, count(erased)?],
         );
         Ok(())
     }
 
-    fn add_case(
-        &mut self,
-        id: &str,
-        [occurred, recorded]: [Micros; 2],
-        [records, stored, erased]: [u64; 3],
-    ) {
+    fn add_case(&mut self, id: &str, occurred: Micros, [records, stored, erased]: [u64; 3]) {
         self.case_count += 1;
         self.records += records;
         self.stored += stored;
@@ -345,7 +347,7 @@ impl PersonData {
             self.cases.push(Case {
                 id: id.to_owned(),
                 occurred: format_time(occurred),
-                recorded: format_time(recorded),
+                first_words: String::new(),
                 model: String::new(),
                 prediction: String::new(),
                 records,
@@ -377,12 +379,27 @@ impl PersonData {
         })
     }
 
+    async fn add_first_words(&mut self, view: &View, client: &Client) -> anyhow::Result<()> {
+        let ids: Vec<_> = self.cases.iter().map(|case| case.id.as_str()).collect();
+        let mut words = first_words::read(view, client, &ids).await?;
+        for case in &mut self.cases {
+            case.first_words = escape_text(words.remove(&case.id).as_deref());
+        }
+        Ok(())
+    }
+
     /// Says how many cases the table omits.
     fn omitted(&self) -> Option<String> {
         let omitted = self
             .case_count
             .checked_sub(self.cases.len().try_into().ok()?)?;
         (omitted > 0).then(|| pluralize(omitted, "older case"))
+    }
+}
+
+impl Case {
+    fn has_contents(&self) -> bool {
+        !["None", "Erased"].contains(&self.contents)
     }
 }
 

@@ -385,7 +385,7 @@ pub(super) async fn revoke(
                 Status::Attention,
                 format!(
                     "{text} Copies under other fingerprints may still be served, until \
-                     `candor cache revoke` has run for this one. The cause: {error}"
+                     an operator repeats this revocation. The cause: {error}"
                 ),
             ),
         })

@@ -15,11 +15,10 @@ use candor_client::{
 };
 use candor_ledger::entry::Subject;
 
-use super::access::PersonForm;
 use super::candidates::{self, CandidateRow};
 use super::early_erasure;
+use super::person_form::PersonForm;
 use crate::retention::Rules;
-use crate::web::Shared;
 use crate::web::access::session::User;
 use crate::web::access::submission::{
     HiddenFields, Outcome, OutcomeParams, Submission, require_erase_right,
@@ -27,6 +26,8 @@ use crate::web::access::submission::{
 use crate::web::page::error::{PageError, PageResult, describe_cause, render};
 use crate::web::page::form::{Fields, InField as _};
 use crate::web::page::status::Status;
+use crate::web::page::unit::with_plain_times;
+use crate::web::{Console, Shared};
 
 /// The number of rows or lines in one list.
 const LISTED_MAX: usize = 200;
@@ -43,10 +44,15 @@ struct ErasePage {
     preview: Option<Preview>,
     unnamed: Option<String>,
     permanent: Vec<String>,
-    guard: HiddenFields,
 }
 
-struct Preview {
+/// What an erasure would do, with the form that confirms it.
+#[derive(Template)]
+#[template(path = "tasks/erasure.html")]
+pub(super) struct Preview {
+    person: String,
+    guard: HiddenFields,
+    permanent: Vec<String>,
     rows: Vec<PreviewRow>,
     subjects: usize,
     contents: usize,
@@ -66,6 +72,8 @@ struct PreviewRow {
     /// The number of contents or cached answers.
     erased: usize,
     hold: Option<String>,
+    /// The names of the permanent fields.
+    fields: Option<String>,
     stays: Vec<String>,
 }
 
@@ -78,18 +86,7 @@ pub(super) async fn page(
     let person = &form.or_refused("/erase/confirm");
     let mut preview = None;
     if !person.is_empty() {
-        let request = user.client.preview_person_erasure(person);
-        let mut response = tokio::time::timeout(PREVIEW_TIMEOUT, request)
-            .await
-            .context("This identifier has too many cases for a preview")??;
-        // The rules can also come from the console's file, and a dropped one still binds for a while.
-        if let Ok(rules) = Rules::in_force(&console.replica, &console.folder).await {
-            let binding = rules.binding()?;
-            let minimums = user.client.unexpired_minimums(&binding, &response.erasable);
-            response.minimums = minimums.await?;
-        }
-        let rows = candidates::rows(&response.candidates, &user.client).await?;
-        preview = Some(Preview::new(response, rows)?);
+        preview = Some(Preview::load(&console, &user, person).await?);
     }
 
     // An erasure needs no replica, so the page works without one.
@@ -104,7 +101,6 @@ pub(super) async fn page(
         person: person.clone(),
         preview,
         permanent: describe_permanent_data(&user.client),
-        guard: HiddenFields::new(&user),
     })
 }
 
@@ -266,8 +262,33 @@ fn display_name(subject: &Subject) -> String {
     }
 }
 
+/// Rewrites a sentence that was made for a terminal.
+fn plain(text: &str) -> String {
+    with_plain_times(text).replace('`', "\"")
+}
+
 impl Preview {
-    fn new(preview: ErasurePreview, candidates: Vec<CandidateRow>) -> anyhow::Result<Self> {
+    pub(super) async fn load(console: &Console, user: &User, person: &str) -> anyhow::Result<Self> {
+        let request = user.client.preview_person_erasure(person);
+        let mut response = tokio::time::timeout(PREVIEW_TIMEOUT, request)
+            .await
+            .context("This identifier has too many cases for a preview")??;
+        // The rules can also come from the console's file, and a dropped one still binds for a while.
+        if let Ok(rules) = Rules::in_force(&console.replica, &console.folder).await {
+            let binding = rules.binding()?;
+            let minimums = user.client.unexpired_minimums(&binding, &response.erasable);
+            response.minimums = minimums.await?;
+        }
+        let rows = candidates::rows(&response.candidates, &user.client).await?;
+        Self::new(response, rows, person, user)
+    }
+
+    fn new(
+        preview: ErasurePreview,
+        candidates: Vec<CandidateRow>,
+        person: &str,
+        user: &User,
+    ) -> anyhow::Result<Self> {
         let is_cached = |(subject, _): &&(Subject, _)| matches!(subject, Subject::Fingerprint(_));
         let cached_answers = preview.erasable.iter().filter(is_cached).count();
         let contents = preview.erasable.len() - cached_answers;
@@ -283,6 +304,11 @@ impl Preview {
             let row = subjects.entry(item.subject).or_default();
             match item.reason {
                 RemainingReason::LegalHold => row.hold = Some(item.description),
+                RemainingReason::Permanent
+                    if let Some((_, fields)) = item.description.split_once("their fields: ") =>
+                {
+                    row.fields = Some(fields.to_owned());
+                }
                 _ => row.stays.push(item.description),
             }
         }
@@ -312,6 +338,9 @@ impl Preview {
         rows.truncate(LISTED_MAX);
 
         Ok(Self {
+            person: person.to_owned(),
+            guard: HiddenFields::new(user),
+            permanent: describe_permanent_data(&user.client),
             rows,
             subjects,
             contents,

@@ -14,6 +14,7 @@ use candor_runtime::now;
 
 mod access;
 mod answers;
+pub(super) mod blocked;
 mod cache;
 mod cached;
 mod candidates;
@@ -22,6 +23,8 @@ mod early_erasure;
 mod erase;
 mod expiry;
 mod integrity;
+mod person_form;
+mod person_hold;
 pub(super) mod readiness;
 mod retention;
 mod retract;
@@ -60,6 +63,7 @@ pub(super) struct Tasks {
     expiry: Cached<expiry::Figures>,
     outside: Cached<witnesses::OutsideEvidence>,
     records: Cached<Vec<ChecklistItem>>,
+    blocked: Cached<Vec<candor_client::internal::BlockedErasure>>,
 }
 
 impl OutsideArgs {
@@ -89,6 +93,7 @@ impl Tasks {
             expiry: Cached::new(),
             outside: Cached::new(),
             records: Cached::new(),
+            blocked: Cached::new(),
         })
     }
 }
@@ -98,6 +103,7 @@ pub(super) fn routes() -> Router<Arc<Console>> {
     Router::new()
         .route("/access-request", get(access::page).post(access::page))
         .route("/access-request/answered", post(access::close_request))
+        .route("/access-request/hold", post(person_hold::change))
         .route("/erase", get(erase::page).post(erase::page))
         .route("/erase/confirm", post(erase::confirm))
         .route("/retention", get(retention::page).post(retention::hold))

@@ -138,7 +138,7 @@ async fn build_checklist(console: &Arc<Console>) -> (ChecklistGroups, Option<Mic
     };
     let privacy = vec![
         ChecklistItem::from_result("A tenant key protects pseudonyms", check_tenant_key(console).await)
-            .next_step("An operator sets `tenant_key_file` in every client's configuration, and runs `candor ops keys tenant set --strict true`."),
+            .next_step("Ask an operator to give every application the tenant key, and to make the tenant strict."),
         ChecklistItem::from_result("Retention rules are set and followed", rules).link("/retention", "Retention"),
         ChecklistItem::from_result("Retention runs on a schedule", check_retention_schedule(console))
             .link("/retention#schedule", "Schedule"),
@@ -175,7 +175,7 @@ pub(in crate::web) async fn record_items(
         )
         .link("/queries/completeness", "Gaps by source"),
         ChecklistItem::from_result("Approvers are named", Ok(check_approvers(&judge)))
-            .next_step("An administrator runs `candor role grant approve ACTOR` for each."),
+            .next_step("An administrator ticks “Approve models” for each, on the page People."),
         ChecklistItem::from_result(
             "Deciding models have mandates",
             check_mandates(tables, &judge).await.map(qualify),
@@ -201,7 +201,7 @@ pub(in crate::web) async fn record_items(
             "A backup was started recently",
             check_backup(&console).await,
         )
-        .next_step("Ask an operator for the result of the latest `candor backup verify`."),
+        .next_step("Ask an operator for the result of the latest verification of the backup."),
     ])
 }
 
@@ -280,7 +280,7 @@ fn pinned_policy_item(console: &Console) -> ChecklistItem {
         ),
     };
     ChecklistItem::new("The trust policy pins this ledger", check)
-        .next_step("An operator gives the console a policy from `candor cluster policy`.")
+        .next_step("Ask an operator to give the console the current trust policy.")
 }
 
 /// Checks that the console has every registered key, and that no person is named without one.

@@ -206,10 +206,18 @@ async fn change_hold(client: Client, approver: String, form: Fields) -> anyhow::
         }
     };
 
+    Ok(describe_hold_change(change, status, &text))
+}
+
+pub(super) fn describe_hold_change(
+    change: candor_client::HoldChange,
+    status: Status,
+    text: &str,
+) -> Outcome {
     let seq = change.recorded.seq();
     let actor = &change.recorded.entry.actor;
     let waiting = change.waiting.iter().map(ToString::to_string).collect();
-    Ok(Outcome {
+    Outcome {
         status,
         text: format!("{text} Recorded in entry {seq}, by {actor}."),
         details: vec![
@@ -223,7 +231,7 @@ async fn change_hold(client: Client, approver: String, form: Fields) -> anyhow::
                 waiting,
             ),
         ],
-    })
+    }
 }
 
 /// Returns the forecast for these rules, or a recent one if computing it takes long.

@@ -85,8 +85,7 @@ impl Checker<'_> {
         let mut sections = [
             Section {
                 summary: ChecklistItem::from_result("Witnesses", cosigned).next_step(
-                    "An operator runs `candor ops anchor` with witnesses, and gives the console the \
-                     auditors' policy with `--auditor-policy`.",
+                    "Ask an operator to add witnesses, and to give the console the auditors' policy.",
                 ),
                 purpose: "A witness cosigns only a ledger that extends the one it saw before, so \
                           there can be only one history.",
@@ -94,16 +93,15 @@ impl Checker<'_> {
             },
             Section {
                 summary: ChecklistItem::from_result("Time stamps", stamped).next_step(
-                    "An operator runs `candor ops anchor` with a time-stamp authority, and adds it to \
-                     the auditors' policy.",
+                    "Ask an operator to add a time-stamp authority, also to the auditors' policy.",
                 ),
                 purpose: "An RFC 3161 authority certifies that entries existed by a certain time.",
                 items: stamps,
             },
             Section {
                 summary: ChecklistItem::from_result("Daily anchors", anchored).next_step(
-                    "An operator has `candor ops anchor` write to the auditor's bucket each day, and \
-                     names it to the console with `--anchors`.",
+                    "Ask an operator to write daily anchors to the auditor's bucket, and to name that \
+                     bucket to the console.",
                 ),
                 purpose: "A checkpoint in the auditor's own storage shows that nothing was \
                           rewritten since that day.",

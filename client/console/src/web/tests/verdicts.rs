@@ -32,7 +32,7 @@ fn imported_history_is_not_green_and_a_second_person_is_found() {
         for (path, expected) in [
             (
                 "/",
-                "warn\">\n<h3>Governed?</h3>\n<p class=\"answer\">As stated afterwards.",
+                "warn\">\n<h2>Governed?</h2>\n<p class=\"answer\">As stated afterwards.",
             ),
             ("/findings?answer=as_stated", "as stated afterwards: "),
             ("/drift", "notice warn"),
@@ -106,7 +106,7 @@ fn retracting_a_violation_does_not_turn_the_overview_green() {
             }));
 
             let user = Browser::new(&ledger).await.signed_in().await;
-            let verdict = format!("Governed?</h3>\n<p class=\"answer\">{answer}");
+            let verdict = format!("Governed?</h2>\n<p class=\"answer\">{answer}");
             user.get("/").await.expect(200, &verdict);
         }
     });
@@ -123,7 +123,7 @@ fn a_later_violation_in_a_retracted_case_ends_the_green_overview() {
             "retracted_entries": [ledger.end().0 - 1],
         }));
         let user = Browser::new(&ledger).await.signed_in().await;
-        let verdict = |answer: &str| format!("Governed?</h3>\n<p class=\"answer\">{answer}");
+        let verdict = |answer: &str| format!("Governed?</h2>\n<p class=\"answer\">{answer}");
         user.get("/").await.expect(200, &verdict("Yes."));
 
         // The mandate lets only Anna review.

@@ -1,5 +1,6 @@
 //! Judges a case as it would be with one more review, before that becomes permanent.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_client::Story;
@@ -8,18 +9,25 @@ use candor_ledger::entry::{Body, Entry, RecordAdd};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
+use candor_records::case::Case;
 use candor_records::findings::violations;
 use candor_records::mandate::{Approvals, Finding, Judgement, Rating, judge};
-use candor_records::schema::RecordKind;
+use candor_records::review::ReviewAction;
+use candor_records::schema::{RecordKind, field};
 use candor_runtime::now;
 
+use crate::governance::Judge;
+use crate::replica::Snapshot;
 use crate::web::Console;
 
 /// A case, with everything that its verdict depends on.
-pub(super) struct CaseJudge<'s> {
-    story: &'s Story,
-    approvals: Approvals,
+pub(in crate::web::cases) struct CaseJudge<'s> {
+    entries: Vec<&'s Entry>,
+    approvals: Cow<'s, Approvals>,
     approvers: Vec<String>,
+    /// The newest entry that the verdict depends on, and the time of the case's checkpoint.
+    newest: Seq,
+    as_of: Micros,
 }
 
 /// The effect of a review on its case.
@@ -35,16 +43,57 @@ impl<'s> CaseJudge<'s> {
         let mut approvals = story.approvals();
         approvals.prefer_roles();
         approvals.set_former_approvers(console.replica.settings()?.former_approvers());
+
+        let own = story.trail.entries.iter().map(|event| event.entry.seq);
+        let models = story.models.iter().map(|event| event.entry.seq);
+        let checkpoint = story.trail.checkpoint.as_ref();
         Ok(Self {
-            story,
-            approvals,
+            entries: story.entries(),
+            approvals: Cow::Owned(approvals),
             approvers: console.approvers()?,
+            newest: own.chain(models).max().unwrap_or_default(),
+            as_of: checkpoint
+                .map(|checkpoint| checkpoint.sealed())
+                .unwrap_or_default(),
         })
+    }
+
+    /// Takes a case from the replica.
+    pub(in crate::web::cases) fn stored(
+        entries: &[&'s Entry],
+        judge: &'s Judge,
+        snapshot: &Snapshot,
+    ) -> Self {
+        Self {
+            entries: entries.to_vec(),
+            approvals: Cow::Borrowed(&judge.models.approvals),
+            approvers: judge.approvers.clone(),
+            newest: Seq(snapshot.checkpoint.size().0),
+            as_of: snapshot.checkpoint.sealed(),
+        }
+    }
+
+    pub(in crate::web::cases) fn case(&self) -> Case<'s> {
+        Case::new(self.entries.iter().copied())
+    }
+
+    /// Returns whether even a confirmation by this actor would be a violation.
+    pub(in crate::web::cases) fn objects_to(&self, actor: &str) -> bool {
+        self.confirmation(actor)
+            .is_some_and(|consequence| !consequence.violations.is_empty())
+    }
+
+    pub(super) fn confirmation(&self, actor: &str) -> Option<Consequence> {
+        let action = ReviewAction::Confirm.name().into();
+        self.consequence(
+            actor,
+            Object::new().with(field::REVIEW_ACTION.name(), Some(action)),
+        )
     }
 
     /// Returns the latest decision or review, by which a review names the state that its author saw.
     pub(super) fn state(&self) -> Seq {
-        let case = self.story.case();
+        let case = self.case();
         let latest = case
             .records()
             .rfind(|record| record.is_a(RecordKind::Decision) || record.is_a(RecordKind::Review));
@@ -53,14 +102,12 @@ impl<'s> CaseJudge<'s> {
 
     /// Returns the verdict as of the case's checkpoint.
     pub(super) fn verdict(&self) -> Judgement {
-        let checkpoint = self.story.trail.checkpoint.as_ref();
-        let as_of = checkpoint.map(|checkpoint| checkpoint.sealed());
-        self.judge(&self.story.entries(), as_of.unwrap_or_default())
+        self.judge(&self.entries, self.as_of)
     }
 
     /// Returns the results that the mandate of the latest decision allows, if it lists them.
     pub(super) fn allowed_results(&self) -> Option<Vec<String>> {
-        let (_, mandate) = self.approvals.mandate_of(self.story.case().decision()?)?;
+        let (_, mandate) = self.approvals.mandate_of(self.case().decision()?)?;
         mandate.allowed_results()
     }
 
@@ -72,7 +119,7 @@ impl<'s> CaseJudge<'s> {
         }
 
         let review = self.next_entry(actor, fields)?;
-        let mut entries = self.story.entries();
+        let mut entries = self.entries.clone();
         let before = self.judge(&entries, review.time);
         entries.push(&review);
         let after = self.judge(&entries, review.time);
@@ -98,10 +145,7 @@ impl<'s> CaseJudge<'s> {
 
     /// Returns a review's entry, after every entry that the verdict depends on.
     fn next_entry(&self, actor: &str, fields: Object) -> Option<Entry> {
-        let last = &self.story.trail.entries.last()?.entry;
-        let models = self.story.models.iter().map(|event| event.entry.seq);
-        let newest = models.fold(last.seq, Seq::max);
-
+        let last = *self.entries.last()?;
         let body = RecordAdd {
             kind: RecordKind::Review.to_string(),
             schema: String::new(),
@@ -110,7 +154,7 @@ impl<'s> CaseJudge<'s> {
             request: [0; 32],
         };
         Some(Entry {
-            seq: Seq(newest.0 + 1),
+            seq: Seq(self.newest.0 + 1),
             time: now().max(last.time),
             actor: actor.to_owned(),
             body: Body::RecordAdd(Box::new(body)),

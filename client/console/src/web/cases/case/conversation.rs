@@ -16,6 +16,7 @@ use crate::web::access::session::User;
 use crate::web::monitoring::queries::file;
 use crate::web::page::error::PageError;
 use crate::web::page::frame::{Frame, url};
+use crate::web::page::markdown;
 use crate::web::page::unit::with_plain_times;
 
 #[derive(Template)]
@@ -66,7 +67,8 @@ impl Conversation {
             Some(format!("href=\"{}\"", address.replace('&', "&amp;")))
         };
         let captions = Captions::new(&story.entries());
-        let view = TranscriptView::new(&transcript, captions, with_plain_times, &raw_link);
+        let view = TranscriptView::new(&transcript, captions, with_plain_times, &raw_link)
+            .with_formatted_answers(markdown::to_html);
         let starts = pages.iter().filter_map(|page| order.get(page.start));
         Ok(Some(Self {
             transcript: view.to_html(),

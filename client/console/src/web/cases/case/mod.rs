@@ -19,7 +19,7 @@ use candor_records::transcript::Transcript;
 use candor_records::view::Record;
 use serde::Deserialize;
 
-mod consequence;
+pub(super) mod consequence;
 pub(in crate::web) mod conversation;
 pub(in crate::web) mod review;
 mod summary;

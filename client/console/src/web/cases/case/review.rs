@@ -7,6 +7,7 @@ use axum::extract::State;
 use axum::response::Redirect;
 use candor_client::{ChangeOptions, NewRecord};
 use candor_ledger::canonical::Object;
+use candor_ledger::entry::Subject;
 use candor_records::mandate::Rating;
 use candor_records::review::ReviewAction;
 use candor_records::schema::{RecordFields, RecordKind, field};
@@ -27,7 +28,11 @@ const DESPITE_VIOLATION: &str = "despite-violation";
 pub(super) struct ReviewForm {
     /// The [state](CaseJudge::state) that the page shows.
     pub(super) seen: u64,
-    /// The results that the mandate allows, if it lists them.
+    /// Whether the case was opened from the queue, so that the next one follows.
+    pub(super) is_in_queue: bool,
+    /// The result that stands, if there is one.
+    pub(super) standing: Option<String>,
+    /// The other results that the mandate allows, if it lists them.
     pub(super) results: Option<Vec<String>>,
     /// Why any review by this user would be a violation.
     pub(super) objection: Option<String>,
@@ -39,15 +44,18 @@ impl ReviewForm {
     pub(super) fn new(judge: &CaseJudge<'_>) -> Self {
         let frame = Frame::current();
         let mut form = Self::default();
-        if !frame.may_append() {
+        if !frame.may_review() {
             return form;
         }
+        form.is_in_queue = !frame.param("queue").is_empty();
         form.seen = judge.state().0;
+        form.standing = judge.case().result().map(|result| result.to_string());
         form.results = judge.allowed_results();
+        if let Some(results) = &mut form.results {
+            results.retain(|result| Some(result) != form.standing.as_ref());
+        }
 
-        let action = ReviewAction::Confirm.name().into();
-        let confirmation = Object::new().with(field::REVIEW_ACTION.name(), Some(action));
-        if let Some(consequence) = judge.consequence(frame.actor(), confirmation) {
+        if let Some(consequence) = judge.confirmation(frame.actor()) {
             form.objection = describe_violation(&consequence);
             form.effect = describe_effect(&consequence);
         }
@@ -82,38 +90,53 @@ pub(in crate::web) async fn record(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let form = &submission.fields;
+    let form = submission.fields.clone();
     let client = submission.user.client.clone();
-    let record = review_record(form, &submission.user.actor)?;
+    let reviewer = submission.user.actor.clone();
+    let subject = candor_records::parse_subject(form.get("id")).map_err(anyhow::Error::msg)?;
+    let page = match form.get("queue") {
+        "" => url("/case", &[("id", form.get("id"))]),
+        _ => url(
+            "/review",
+            &[("after", form.get("id")), ("contents", form.get("show"))],
+        ),
+    };
 
     // A script names no page on which it could be asked, and means its request.
     let is_confirmed = form.get(DESPITE_VIOLATION) == "yes" || !form.has("page");
-    let actor = Frame::current().actor().to_owned();
-    let seen = parse_seen(form)?;
+    let frame = Frame::current();
+    let seen = parse_seen(&form)?;
     let shared = Arc::clone(&console);
     let change = async move {
-        if seen.is_some() || !is_confirmed {
+        let mut record = review_record(&form, &subject, &reviewer, false)?;
+
+        // Of two reviewers who send the same case at once, the second must see the first's review.
+        let _turn = shared.reviewers.turn_for(&subject).await;
+        if seen.is_some() || !is_confirmed || form.optional("prediction").is_some() {
             // The case, its mandate or the user's role may have changed since the page was shown.
-            let story = Box::pin(client.story(&record.subject, false)).await?;
+            let story = Box::pin(client.story(&subject, false)).await?;
             let judge = CaseJudge::new(&story, &shared)?;
             ensure!(
                 seen.is_none_or(|seen| seen >= judge.state().0),
                 "Nothing was recorded: the case was decided or reviewed again since you opened it. \
                  Read it as it stands now, and then record your review."
             );
+
+            let standing = judge.case().result().map(|result| result.to_string());
+            let chosen = form.optional("prediction");
+            let changes_result = standing.zip(chosen).is_some_and(|(old, new)| old != new);
+            record = review_record(&form, &subject, &reviewer, changes_result)?;
             if !is_confirmed {
-                refuse_violation(&judge, &actor, client.ledger_fields(&record))?;
+                refuse_violation(&judge, frame.actor(), client.ledger_fields(&record))?;
             }
         }
 
         let entry = client.add_record(record, ChangeOptions::default()).await?;
         let seq = entry.seq();
-        let actor = &entry.entry.actor;
+        let actor = frame.person(&entry.entry.actor);
         let text = format!("The review is recorded in entry {seq}, under the name {actor}.");
         Ok(Outcome::new(Status::Ok, text))
     };
-
-    let page = url("/case", &[("id", form.get("id"))]);
     submission.once(&console, &page, change).await
 }
 
@@ -133,12 +156,23 @@ fn refuse_violation(judge: &CaseJudge<'_>, actor: &str, fields: Object) -> anyho
     }
 }
 
-/// The reason is stored as erasable content.
-fn review_record(form: &Fields, reviewer: &str) -> anyhow::Result<NewRecord> {
-    let Some(action) = ReviewAction::parse(form.get("action")) else {
-        return Err(invalid("action", "Select an action."));
-    };
+/// A result's button names no action. Whoever changes the result overrides, whatever they call it.
+fn parse_action(form: &Fields, changes_result: bool) -> anyhow::Result<ReviewAction> {
+    match ReviewAction::parse(form.get("action")) {
+        Some(action) if action.is_override() || !changes_result => Ok(action),
+        _ if form.optional("prediction").is_some() => Ok(ReviewAction::Override),
+        _ => Err(invalid("action", "Select an action.")),
+    }
+}
 
+/// The reason is stored as erasable content.
+fn review_record(
+    form: &Fields,
+    subject: &Subject,
+    reviewer: &str,
+    changes_result: bool,
+) -> anyhow::Result<NewRecord> {
+    let action = parse_action(form, changes_result)?;
     let reason = form.optional("reason");
     if reason.is_none() && action.is_override() {
         return Err(invalid("reason", "A reason is required for this action."));
@@ -157,8 +191,7 @@ fn review_record(form: &Fields, reviewer: &str) -> anyhow::Result<NewRecord> {
             field::REASON_CODE,
             form.has("contested").then_some("contested"),
         );
-    let subject = candor_records::parse_subject(form.get("id")).map_err(anyhow::Error::msg)?;
-    let record = NewRecord::typed(subject, fields)?;
+    let record = NewRecord::typed(subject.clone(), fields)?;
     Ok(match reason {
         Some(reason) => record.with("reason", "text/plain; charset=utf-8", reason),
         None => record,
