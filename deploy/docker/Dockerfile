@@ -1,6 +1,6 @@
 # A small image of `candor` and `candor-console`: the programs and the libraries that they need, and no shell.
 # From the top of the repository:
-#   docker build --file deploy/docker/Dockerfile --tag candor:0.5.0 .
+#   docker build --file deploy/docker/Dockerfile --tag candor:0.6.0 .
 
 FROM rust:1.95-bookworm AS build
 WORKDIR /source

@@ -5,7 +5,7 @@
 name: candor
 
 x-service: &service
-  image: candor:0.5.0
+  image: candor:0.6.0
   build: &build {context: ../.., dockerfile: deploy/docker/Dockerfile}
   restart: unless-stopped
   stop_grace_period: 1m
@@ -31,7 +31,7 @@ x-client: &client
     found: {condition: service_completed_successfully}
 
 x-setup: &setup
-  image: candor-setup:0.5.0
+  image: candor-setup:0.6.0
   build: {<<: *build, target: setup}
   environment:
     CANDOR_CONFIG: /cluster/tenant/client.toml
@@ -111,7 +111,7 @@ services:
   # Shows the health of the anchor's backup. With `BACKUP_TO`, it makes a second one.
   backup:
     <<: *client
-    image: candor-setup:0.5.0
+    image: candor-setup:0.6.0
     build: {<<: *build, target: setup}
     entrypoint: [backup]
     command: [run]

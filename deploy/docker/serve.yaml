@@ -3,7 +3,7 @@ name: candor-serve
 
 services:
   serve:
-    image: candor:0.5.0
+    image: candor:0.6.0
     build: {context: ../.., dockerfile: deploy/docker/Dockerfile}
     command:
       - serve
