@@ -1,7 +1,13 @@
 //! Finds gaps in the numbers that gateways and buffered SDKs give their records.
 //!
-//! It sums what the saved query `completeness` lists by source, from runs of consecutive numbers
-//! that are stored for each segment.
+//! Each *source*, such as one gateway, numbers its records 1, 2, 3 and so on. If the ledger has 1,
+//! 2 and 5, then five records were numbered and three recorded. Each segment stores its numbers as
+//! *runs* of consecutive ones, here `(1, 2)` and `(5, 5)`.
+//!
+//! Records can arrive out of order, so 3 and 4 count as missing only once 5 is *settled*: it was
+//! recorded at least ten minutes before the newest checkpoint.
+//!
+//! The sums equal those of the saved query `completeness`, which reads every record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +17,7 @@ use datafusion::arrow::datatypes::UInt64Type;
 use crate::replica::Snapshot;
 use crate::replica::segment::Segment;
 
-/// A newer record may have overtaken one that is still on its way.
+/// The age at which a record is settled. Until then, lower numbers may still be on their way.
 const SETTLED_AFTER_MICROS: u64 = 10 * 60 * 1_000_000;
 
 /// Among this many entries at the start of a pruned replica, numbers may be out of order.
@@ -26,8 +32,11 @@ type RunsBySource = BTreeMap<String, BTreeMap<(String, bool), NumberRuns>>;
 /// The sums over one source, or over all.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Numbering {
+    /// The numbers that should be in the ledger.
     pub(crate) numbered: u128,
+    /// Those of them that are.
     pub(crate) recorded: u128,
+    /// The recorded calls whose gateway stopped before it knew their outcome.
     pub(crate) without_outcome: u128,
     /// The actors that used a source's numbers, besides the first.
     pub(crate) other_actors: usize,
@@ -164,7 +173,8 @@ impl Numbering {
     }
 }
 
-/// The numbers that sources were using where entries have expired. An expiry does not list them.
+/// The numbers that expired entries may have had. An expiry does not list them, so these are all
+/// the numbers that each source was using around a segment with expired entries.
 #[derive(Default)]
 struct ExpirableNumbers {
     runs: BTreeMap<String, NumberRuns>,
@@ -175,7 +185,7 @@ struct ExpirableNumbers {
 }
 
 impl ExpirableNumbers {
-    /// Takes the numbers of the part that starts at this entry.
+    /// Adds the numbers of one segment. `part` is the position of its first entry.
     fn add(&mut self, part: u64, sources: &RunsBySource) {
         for source in sources.keys() {
             let Some((lowest, highest)) = bounds(sources, source) else {

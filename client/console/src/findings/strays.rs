@@ -1,5 +1,11 @@
-//! Raises a finding for each cause of [strays](candor_report::strays): the records that a report on
-//! a period may miss. Closing it tells every report that they belong to no case of its scope.
+//! Raises findings on the records that a report on a period may miss.
+//!
+//! A report selects records by exact names. So a report on the model `credit-score` misses a
+//! decision that names `Credit_Score`. Such a record is a [stray](candor_report::strays). Strays
+//! with the same *cause*, here that spelling, share one finding. Closing the finding tells every
+//! report that they belong to no case of its scope.
+//!
+//! A review that is stored outside its chat is also called a stray: see [`super::chat_strays`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -20,7 +26,7 @@ use crate::replica::Snapshot;
 use crate::replica::outline::Span;
 use crate::replica::segment::Segment;
 
-/// The number of open findings that are raised. A program that misspells a name anew in each call
+/// The most findings that are open at once. A program that misspells a name anew in each call
 /// would otherwise raise them without end.
 const OPEN_MAX: usize = if cfg!(test) { 3 } else { 1_000 };
 
@@ -41,7 +47,8 @@ impl Strays {
         let mut causes = Vec::from_iter(stray_causes(&sums, &models.versions()));
         causes.sort_by_key(|(_, cause)| cause.sum.first.0);
 
-        // Before the first approval no name is the right one, and imported history is always late.
+        // Until a model is approved, nothing says which spelling is right. Late records need no
+        // attention if all records are late, as in a tenant that has only imported its history.
         let has_approval = models.has_approval();
         let has_timely = sums.keys().any(Labels::is_timely_event);
         let causes = causes.into_iter().map(|(id, cause)| {
@@ -58,8 +65,8 @@ impl Strays {
         })
     }
 
-    /// Raises the causes that need attention, as far as there is room. A report can cite the others
-    /// too, so they can be opened and closed by their ID.
+    /// Raises a finding for each cause that needs attention, up to [`OPEN_MAX`]. The others are
+    /// stored unlisted: a report can cite them too, so they can be opened and closed by their ID.
     pub(super) fn raise(self, store: &mut FindingStore) {
         store.is_changed |= store.writers != self.writers;
         store.writers = self.writers;
@@ -90,7 +97,7 @@ fn facts(id: String, cause: StrayCause) -> Facts {
         pluralize(cause.sum.count, "record"),
         cause.reason.in_words()
     );
-    // Pages put the whole in double quotation marks.
+    // Pages put the complete text in double quotation marks.
     let names = cause.names.replace('"', "'");
     let details = vec![
         format!("they have in common: {}", quote(&names)),
@@ -104,11 +111,13 @@ fn facts(id: String, cause: StrayCause) -> Facts {
         id,
         details,
         entry: Some((*first, cause.actor)),
+        // A closed finding reopens when its basis changes, here when a newer stray is recorded.
         basis: Cause::basis(Seq(cause.sum.newest)),
         ..Facts::new(Kind::Gap, &[], summary)
     }
 }
 
+/// Counts the records by their [`Labels`]: their kind, model, version, category and so on.
 pub(crate) fn sum_labels(snapshot: &Snapshot) -> anyhow::Result<BTreeMap<Labels, LabelSum>> {
     let mut all = BTreeMap::new();
     for part in snapshot.parts() {

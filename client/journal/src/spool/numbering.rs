@@ -1,12 +1,14 @@
-//! The numbers of a spool's records, in which a lost record leaves a gap.
+//! Numbers a spool's records, so that a lost record leaves a gap.
 //!
 //! A *source* is one series of numbers, with a file `source-<destination>-<name>` in the spool's
 //! root. A running spool holds an `flock` on one source. It takes a free one if there is one, so a
 //! series continues after a restart, and no two processes draw from the same.
 //!
-//! A record is written before the file counts it. The file therefore names its owner, whose
-//! segments [`settle`] reads if it died in between. So no number is used twice, and none is skipped
-//! for a record that was never accepted. The file is flushed before any record is sent.
+//! The file holds the next number, and its *owner*: the subdirectory of the spool that uses it. A
+//! record is written to the owner's segments first, and counted in the file afterwards. If the
+//! process dies in between, record 8 may exist while the file still says that 8 is next. [`settle`]
+//! then reads the segments, and corrects the file to 9. So no number is used twice, and none is
+//! skipped for a record that was never accepted. The file is flushed before any record is sent.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -22,7 +24,7 @@ use crate::file::{Event, EventOutline, FILE_MODE, FIRST_INGEST_NUMBER, Lines, de
 /// A file never changes its length, so that a full disk cannot refuse a write to it.
 const FILE_LEN: usize = 200;
 
-/// The owner in the file of a source whose count is exact.
+/// The owner of a source that no spool uses. Its file has the correct next number.
 const NOBODY: &str = "-";
 
 /// The source that a running spool numbers its records from.
@@ -72,7 +74,7 @@ impl Source {
             .create_new(true)
             .open(&path)?;
 
-        // Another spool holds the lock only to find that the file is empty.
+        // This cannot block for long: another spool unlocks the file once it finds it empty.
         file.lock()?;
         Self::take_ownership(Path::new(&path), file, 1, owner)
     }
@@ -131,7 +133,7 @@ impl Source {
         let state = SourceState { next, owner };
         state.write(&file)?;
 
-        // Segments may survive a power failure, and must then be known to have these numbers.
+        // After a power failure, the file must name the owner whose segments used its numbers.
         file.sync_data()?;
 
         let name = path.to_string_lossy();

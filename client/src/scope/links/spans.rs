@@ -2,6 +2,18 @@
 //!
 //! A span ends after its children, and may be exported long after them. So the model calls of an
 //! agent are often in the case of their trace by the time the agent's span names `claim-8`.
+//!
+//! ```text
+//! batch            unnamed, and beneath no named span
+//!   agent          names claim-8
+//!     model call   unnamed, and beneath claim-8
+//!   agent          names claim-9
+//!     model call   unnamed, and beneath claim-9
+//! ```
+//!
+//! A record is *unnamed* if its sender named no case, so that it is in the case of its trace or
+//! session. It is *beneath* the case of its nearest named ancestor. Here the trace's case has the
+//! batch and both calls. It is *shared*: only the first call belongs to `claim-8`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -25,14 +37,14 @@ const ANCESTORS_MAX: usize = 64;
 /// A span's duration is cut to milliseconds.
 const ROUNDING_MICROS: u64 = 1_000;
 
-/// The records of another case that are beneath the spans.
+/// The records of one other case that are beneath the spans of the requested case.
 pub(crate) struct Beneath {
     pub(crate) entries: Vec<Entry>,
     /// Whether that case also has records that are, or may be, beneath a third case's span.
     is_shared: bool,
 }
 
-/// The named case that a record is beneath.
+/// The named case that a record is beneath: the requested one, another one, or none.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Owner {
     Own,
@@ -103,7 +115,8 @@ pub(crate) async fn beneath(client: &Client, own: &[Record<'_>]) -> Result<Vec<B
             match trace.owner(*record) {
                 Owner::Own => case.entries.push(record.entry.clone()),
                 Owner::Other => case.is_shared = true,
-                // The spans around a batch's first item are not that item's, whatever follows.
+                // A record beneath no named span, such as the batch's own span, is never taken.
+                // That holds even if `claim-8` is the only item so far: `claim-9` may arrive later.
                 Owner::Nobody => case.is_shared |= trace.has_stranger(*record),
             }
         }
@@ -161,7 +174,8 @@ impl<'e> Trace<'e> {
         Owner::Nobody
     }
 
-    /// Stands in for an ancestor that was never recorded, such as the span of an HTTP client.
+    /// Returns the owner of a span whose parent was never recorded, such as the span of an HTTP
+    /// client. It is the case whose span was in progress when this one began.
     fn owner_by_time(&self, span: Record<'_>) -> Owner {
         let start = span.occurred().0;
         let is_during = |owner| {
@@ -177,8 +191,8 @@ impl<'e> Trace<'e> {
         }
     }
 
-    /// Whether a record outside all named cases may be somebody else's: it is no ancestor of the
-    /// case's own spans, and has contents.
+    /// Whether a record beneath no named span may be somebody else's. It may if the trace has
+    /// another named case, or if it has contents and is no ancestor of the requested case's spans.
     fn has_stranger(&self, record: Record<'e>) -> bool {
         let parent =
             |span: &Record<'e>| self.by_span.get(span.get(field::PARENT_SPAN_ID)?).copied();

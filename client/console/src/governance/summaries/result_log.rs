@@ -1,4 +1,13 @@
-//! Stores how each segment's entries have changed the results of their cases, and replays that.
+//! Stores, for each segment of the replica, a log of the changes to the results of cases.
+//!
+//! A *result* is a fact about a case that SQL, dashboards and analyses read, such as a review that
+//! it needs or has received. If a decision in one segment needs a review, and the review is in the
+//! next, each segment's log has one [`ResultChange`]. Replaying the logs in order gives the results
+//! of all cases, without judging them again.
+//!
+//! A log's file is bound to its *basis*, the inputs that it was computed from: the revision of the
+//! rules, the replica's first entry, the approvers and the ID of the segment's header. If one of
+//! them changes, the file counts as missing and is computed again.
 
 use serde::{Deserialize, Serialize};
 use tokio::task::{block_in_place, yield_now};
@@ -12,19 +21,19 @@ use crate::replica::segment::Segment;
 
 const EXTENSION: &str = "results";
 
-/// The changes from one update of a segment.
+/// The changes from one update of a segment's summary. A growing segment gets several batches.
 #[derive(Clone, Deserialize, Serialize)]
 pub(super) struct ResultBatch {
     /// The first entry that is not covered.
     pub(super) end: u64,
-    /// The number of model events that were known.
+    /// The number of model events, such as approvals, that were known at that update.
     pub(super) events: usize,
     pub(super) changes: Vec<ResultChange>,
 }
 
 impl Summaries {
-    /// Replays the changes of all cases' results, oldest first, up to exactly this snapshot. It may
-    /// be older than the last update, as that of a report is.
+    /// Replays the changes of all cases' results, oldest first, up to exactly this snapshot. The
+    /// snapshot may be older than the stored logs, for example while a report is being written.
     pub(crate) async fn replay_results(
         &mut self,
         snapshot: &Snapshot,
@@ -71,7 +80,8 @@ impl Summaries {
             .unwrap_or_default();
         batches.retain(|batch| batch.end <= end && batch.events <= events);
 
-        // What is missing was stored together with newer entries, or its file is damaged.
+        // The batches may end early: the next one also covers entries after this snapshot, or the
+        // file is damaged. The remaining entries are then judged again.
         let covered = batches.last().map_or(first, |batch| batch.end);
         if covered < end {
             let missing = SegmentHeader::empty_at(covered).extend(judge, snapshot, part, end)?;
