@@ -26,6 +26,7 @@ use crate::transport::write_cache::with_known_writes;
 use crate::verify::lookup::VerifiedLookup;
 use crate::verify::{change, lookup};
 
+pub(crate) mod answers;
 mod batch;
 mod call_record;
 pub(crate) mod compute;

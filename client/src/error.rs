@@ -216,6 +216,7 @@ pub fn list_cases(cases: &[String]) -> String {
 fn explain_refusal(reason: &str) -> &'static str {
     match reason {
         "model_superseded" => ": that version of the model is retired",
+        "output_mismatch" => ": another output has replaced that one, which is no longer served",
         "successor_absent" => ": nothing is cached under the successor",
         "successor_circular" => {
             ": the successor was itself replaced by this; to roll a model back, reinstate it first"

@@ -11,7 +11,8 @@ use candor_macros::compiled_once;
 use candor_proto::backup_state::BackupState;
 use candor_records::names;
 
-pub use crate::cache::outputs::{output_in, output_of, recipient_rows, recipients_of};
+pub use crate::cache::answers::{Answers, recipient_rows};
+pub use crate::cache::outputs::{output_in, output_of};
 pub use crate::cache::words::words_ids;
 use crate::client::{Client, ClientBuilder};
 pub use crate::erase::reach::wait_for_backup;

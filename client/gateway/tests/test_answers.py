@@ -2,6 +2,7 @@
 
 import csv
 import json
+import re
 import tempfile
 import unittest
 from pathlib import Path
@@ -10,6 +11,7 @@ from typing import Literal
 import anthropic
 import candor
 import openai
+from gateway import wait_for
 from langchain_openai import ChatOpenAI
 from pydantic import BaseModel
 from scripted import completion
@@ -261,6 +263,27 @@ class Owners(Served):
         self.assertEqual([row["answer"] for row in rows], ["revoked", "revoked", "fresh", "cached"])
         listed = json.loads(self.ledger.run(*command, "--of-version=1", "--output=json"))
         self.assertEqual([row["decision"] for row in listed["deliveries"]], ["claim-1", "claim-2"])
+
+    def wait_until_stored_for(self, person, fingerprint):
+        def listed():
+            return self.ledger.attempt("cache", "recipients", fingerprint).stdout
+
+        wait_for(lambda: re.search(rf" {person} .* computed", listed()), listed)
+
+    def test_the_list_for_letters_has_all_who_got_the_same_words_from_another_version(self):
+        request = chat(f"Which code? {new_id()}")
+        for person, words in [("ann", "8471.30"), ("bo", "8471.41"), ("cy", "8471.30")]:
+            self.script(completion(words, id=new_id()))
+            headers = {"x-candor-person": person, "cache-control": "no-cache"}
+            fingerprint = self.post(request, **headers).headers["x-candor-fingerprint"]
+            self.wait_until_stored_for(person, fingerprint)
+        self.ledger.run("cache", "revoke", fingerprint, "--reason", "incorrect")
+
+        command = ["cache", "recipients", fingerprint, "--of-version=3", "--output=json"]
+        listed = json.loads(self.ledger.run(*command))["deliveries"]
+        self.assertEqual(
+            [(*row["persons"], row["revoked"]) for row in listed], [("ann", True), ("cy", True)]
+        )
 
     def test_a_password_argument_is_warned_of_and_stays_out_of_a_persons_report(self):
         logger = candor.AIAuditLogger("m", "1", client=self.ledger.client)

@@ -12,6 +12,7 @@ use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::privacy::PERSON_IDS_ROLE;
 use candor_records::schema::{RecordKind, field};
+use candor_records::transcript::role;
 use candor_records::view::Record;
 
 use super::words::trace_of;
@@ -21,6 +22,9 @@ use crate::record::batch_read::{Access, Wanted};
 use crate::request::record::Search;
 use crate::response::recorded::Recorded;
 use crate::response::trail::AuditTrail;
+
+/// One copy of an output shows its words. The others stand in for it if it is erased.
+const COPIES_MAX: usize = 4;
 
 /// One call that received an answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,6 +88,33 @@ pub enum PersonIds {
     Erased,
     /// This client lacks the right or the key to read them.
     Unreadable,
+}
+
+/// A result, and the digest of one of its outputs.
+pub(super) type Output = (Fingerprint, [u8; 32]);
+
+/// The calls of a result and of its related results.
+pub(super) struct Found {
+    pub(super) deliveries: Vec<Delivery>,
+    /// For each output, some records of calls that have kept it as their answer.
+    pub(super) copies: BTreeMap<Output, Vec<Entry>>,
+    pub(super) is_semantic: bool,
+}
+
+impl Found {
+    fn add(&mut self, delivery: Delivery, call: Option<Record<'_>>) {
+        if let Some(output) = delivery.output()
+            && let Some(call) = call
+            && call.body.content.contains_key(role::ANSWER)
+            && delivery.persons != PersonIds::Erased
+        {
+            let copies = self.copies.entry(output).or_default();
+            if copies.len() < COPIES_MAX {
+                copies.push(call.entry.clone());
+            }
+        }
+        self.deliveries.push(delivery);
+    }
 }
 
 impl DeliveryKind {
@@ -188,6 +219,10 @@ impl Delivery {
         })
     }
 
+    pub(super) fn output(&self) -> Option<Output> {
+        Some((self.fingerprint, self.output_hash?))
+    }
+
     fn new(entry: &Entry, fingerprint: Fingerprint, kind: DeliveryKind) -> Self {
         Self {
             time: entry.time,
@@ -225,8 +260,12 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Field`] if the fingerprint has no result, or is `result-only`. See [`Error`] for the rest.
-    #[compiled_once]
     pub async fn recipients(&self, fingerprint: Fingerprint) -> Result<Vec<Delivery>, Error> {
+        Ok(self.find_recipients(fingerprint).await?.deliveries)
+    }
+
+    #[compiled_once]
+    pub(super) async fn find_recipients(&self, fingerprint: Fingerprint) -> Result<Found, Error> {
         self.await_committed().await?;
         let own = self.existing_result_trail(fingerprint).await?;
 
@@ -236,21 +275,28 @@ impl Client {
             return Err(FieldError::new("fingerprint", problem).into());
         }
 
+        let is_semantic = |write: &Write| write.fields.pattern() == Pattern::Semantic;
+        let mut all = Found {
+            deliveries: Vec::new(),
+            copies: BTreeMap::new(),
+            is_semantic: own.writes().any(|(_, write)| is_semantic(write)),
+        };
         let mut results = self.related(&own).await?;
         results.push((fingerprint, Some(own)));
 
-        let mut deliveries = Vec::new();
         for (fingerprint, trail) in results {
             let calls = self.calls_naming(fingerprint, trail.as_ref()).await?;
             let mut found = join(fingerprint, trail.as_ref(), &calls);
             for chunk in found.chunks_mut(RECORDS_MAX) {
                 self.read_person_ids(chunk).await?;
             }
-            deliveries.extend(found.into_iter().map(|(delivery, _)| delivery));
+            for (delivery, call) in found {
+                all.add(delivery, call);
+            }
         }
 
-        deliveries.sort_by_key(|delivery| delivery.entry);
-        Ok(deliveries)
+        all.deliveries.sort_by_key(|delivery| delivery.entry);
+        Ok(all)
     }
 
     /// Returns the records of the calls that got one output of a result.

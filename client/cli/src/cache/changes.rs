@@ -54,7 +54,8 @@ Example:
 pub(crate) struct RevokeArgs {
     /// Fingerprint of the result, or a prefix of at least 8 hex digits.
     fingerprint: String,
-    /// Digest of the output to revoke. Default: the most recently stored output.
+    /// Digest of the most recently stored output, as a check. An output that was replaced is no longer
+    /// served, and cannot be revoked.
     #[arg(long, value_name = "DIGEST")]
     output_hash: Option<String>,
     #[command(flatten)]

@@ -5,9 +5,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use candor_client::internal::{recipient_rows, recipients_of};
+use candor_client::internal::{Answers, recipient_rows};
 use candor_client::{Delivery, PersonIds};
-use candor_ledger::fingerprint::Fingerprint;
 use candor_records::file::spreadsheet;
 use candor_records::timeline::seconds;
 use clap::Args;
@@ -20,8 +19,9 @@ use crate::common::session::{self, Connection};
 /// List every call that received a cached answer, and the person it was for.
 ///
 /// That includes the call that computed it, all its versions, the streamed and the plain form of
-/// the request, and the prompts that have the same answer in the semantic cache. Each output is
-/// counted by itself, and so are the calls that got a fresh answer. Reading the persons' IDs is recorded in the ledger.
+/// the request, and the prompts that have the same answer in the semantic cache. Outputs with
+/// different words are counted apart, and so are the calls that got a fresh answer. Reading the
+/// outputs and the persons' IDs is recorded in the ledger.
 #[derive(Args)]
 #[command(after_help = "\
 Example:
@@ -29,7 +29,7 @@ Example:
 pub(crate) struct Arguments {
     /// Fingerprint of the result, or a prefix of at least 8 hex digits.
     fingerprint: String,
-    /// List only those who got the output with this version.
+    /// List only those who got the words of this version, also from another version.
     #[arg(long, value_name = "N")]
     of_version: Option<u64>,
     /// Write the list to this CSV file, for a spreadsheet or a mail merge.
@@ -40,12 +40,14 @@ pub(crate) struct Arguments {
 }
 
 pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
-    let (fingerprint, mut deliveries) = session::block_on(async {
+    let (fingerprint, answers) = session::block_on(async {
         let client = args.connection.client()?;
         let fingerprint = session::fingerprint(&client, &args.fingerprint).await?;
-        Ok((fingerprint, client.recipients(fingerprint).await?))
+        Ok((fingerprint, Answers::read(&client, fingerprint).await?))
     })?;
 
+    let mut deliveries = answers.deliveries.clone();
+    let mut summary = headlines(&answers);
     if let Some(version) = args.of_version {
         let is_wanted = |delivery: &&Delivery| {
             delivery.fingerprint == fingerprint && delivery.version == Some(version)
@@ -55,7 +57,11 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
             .find(is_wanted)
             .and_then(|delivery| delivery.output_hash);
         let wanted = wanted.with_context(|| format!("the result has no version {version}"))?;
-        deliveries = recipients_of(&deliveries, fingerprint, wanted);
+        deliveries = answers.recipients_of(wanted);
+        summary = vec![headline(&deliveries, "received this answer")];
+        if let Some(doubt) = answers.doubt(wanted) {
+            eprintln!("warning: {doubt}");
+        }
     }
     if let Some(path) = &args.out {
         let (heading, rows) = recipient_rows(&deliveries);
@@ -69,7 +75,7 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     });
     output.print(fields, || {
         let mut text = Lines::default();
-        for line in headlines(&deliveries, fingerprint) {
+        for line in &summary {
             text.push(line);
         }
         match &args.out {
@@ -80,23 +86,13 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     })
 }
 
-/// Returns a line for each output, and one for the calls that got none of them.
-fn headlines(all: &[Delivery], fingerprint: Fingerprint) -> Vec<String> {
-    let mut seen = BTreeSet::new();
-    let mut firsts: Vec<_> = all
-        .iter()
-        .filter(|delivery| delivery.fingerprint == fingerprint)
-        .collect();
-    firsts.retain(|delivery| {
-        delivery
-            .output_hash
-            .is_some_and(|output| seen.insert(output))
-    });
-
+/// Returns a line for each different answer, and one for the calls that got none of them.
+fn headlines(answers: &Answers) -> Vec<String> {
+    let firsts = answers.firsts();
     let mut lines = Vec::new();
     let mut counted = BTreeSet::new();
     for first in &firsts {
-        let recipients = recipients_of(all, fingerprint, first.output_hash.unwrap_or_default());
+        let recipients = answers.recipients_of(first.output_hash.unwrap_or_default());
         let state = if first.is_revoked {
             ", which is revoked"
         } else {
@@ -113,7 +109,8 @@ fn headlines(all: &[Delivery], fingerprint: Fingerprint) -> Vec<String> {
         counted.extend(recipients.iter().map(|delivery| delivery.entry));
     }
 
-    let rest = all
+    let rest = answers
+        .deliveries
         .iter()
         .filter(|delivery| !counted.contains(&delivery.entry))
         .cloned();

@@ -188,6 +188,19 @@ impl<'c> Content<'c> {
         texts.join("\n")
     }
 
+    /// Like [`Self::answer_text`], without the reasoning. It is `None` if a file is part of the answer.
+    pub fn spoken_text(self) -> Option<String> {
+        let mut texts = Vec::new();
+        for block in self.read_response() {
+            match block.part {
+                Part::File { .. } => return None,
+                Part::Reasoning(_) => {}
+                part => texts.push(part.to_text()),
+            }
+        }
+        Some(texts.join("\n"))
+    }
+
     pub(super) fn read_result(self) -> Vec<Part> {
         match self.decode() {
             Decoded::Binary => vec![self.to_file()],

@@ -7,7 +7,7 @@ use askama::Template;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
-use candor_client::internal::{output_of, recipient_rows, recipients_of};
+use candor_client::internal::{Answers, output_of, recipient_rows};
 use candor_client::{ChangeOptions, Client, Delivery, Moment, PastOutcome, Search};
 use candor_ledger::contents::is_export;
 use candor_ledger::entry::{Body, Entry, Model, Subject};
@@ -84,6 +84,8 @@ struct AnswerPage {
     others: Vec<CachedOutput>,
     /// `None` if there are too many to list.
     served: Option<Table>,
+    /// Why that list may lack calls.
+    doubt: Option<String>,
     history: Vec<AnswerEvent>,
     guard: HiddenFields,
     as_of: String,
@@ -218,37 +220,26 @@ pub(super) async fn page(
     let output = hex::FromHex::from_hex(&answer.output)?;
 
     if params.format.is_some() {
-        let mut deliveries = client.recipients(fingerprint).await?;
-        // The address of earlier releases lists all outputs.
-        if params.entry.is_some() {
-            deliveries = recipients_of(&deliveries, fingerprint, output);
-        }
-        let (heading, rows) = recipient_rows(&deliveries);
-        let name = format!("served-{}.csv", answer.short());
-        return Ok(file(
-            spreadsheet::write(heading, rows),
-            "text/csv; charset=utf-8",
-            &name,
-        ));
+        // The address of earlier releases names no entry, and lists all outputs.
+        let only = params.entry.map(|_| output);
+        let answers = Answers::read(client, fingerprint).await?;
+        return Ok(download(answers, only, &answer));
     }
 
+    let hits = others.iter().chain([&answer]).map(|output| output.hits);
     let mut served = None;
-    if others
-        .iter()
-        .chain([&answer])
-        .map(|output| output.hits)
-        .sum::<u64>()
-        <= HITS_LISTED_MAX
-    {
-        let deliveries = match client.recipients(fingerprint).await {
+    let mut doubt = None;
+    if hits.sum::<u64>() <= HITS_LISTED_MAX {
+        let deliveries = match Answers::read(client, fingerprint).await {
+            Ok(answers) => {
+                doubt = answers.doubt(output);
+                answers.recipients_of(output)
+            }
             // It is `result-only`.
             Err(candor_client::Error::Field(_)) => Vec::new(),
-            deliveries => deliveries?,
+            Err(error) => return Err(error.into()),
         };
-        served = Some(recipients_table(
-            &recipients_of(&deliveries, fingerprint, output),
-            &answer,
-        ));
+        served = Some(recipients_table(&deliveries, &answer));
     }
 
     let page = AnswerPage {
@@ -258,11 +249,28 @@ pub(super) async fn page(
         answer,
         others,
         served,
+        doubt,
         history,
         guard: HiddenFields::new(&user),
         as_of: view.snapshot.as_of(),
     };
     Ok(render(&page)?.into_response())
+}
+
+/// Returns the recipients of one output, or of all, as a CSV file.
+fn download(answers: Answers, only: Option<[u8; 32]>, answer: &CachedOutput) -> Response {
+    let deliveries = match only {
+        Some(output) => answers.recipients_of(output),
+        None => answers.deliveries,
+    };
+    let (heading, rows) = recipient_rows(&deliveries);
+
+    let name = format!("served-{}.csv", answer.short());
+    file(
+        spreadsheet::write(heading, rows),
+        "text/csv; charset=utf-8",
+        &name,
+    )
 }
 
 /// Returns what an output says, or why that cannot be shown.
