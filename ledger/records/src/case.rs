@@ -279,12 +279,28 @@ impl<'e> Case<'e> {
             } else {
                 ", after an earlier override"
             });
+        } else if let Some(confirmed) = self.displaced_confirmation() {
+            ending = format!("{ending}, after a reviewer had confirmed {confirmed}");
         }
         Some(match self.retracted.len() {
             0 => ending,
             1 => format!("{ending}; 1 record was retracted"),
             count => format!("{ending}; {count} records were retracted"),
         })
+    }
+
+    /// Returns the result that the last review left standing, if a later decision has another.
+    fn displaced_confirmation(&self) -> Option<Label<'e>> {
+        if !self.revision.has(Rule::ThirdResults) {
+            return None;
+        }
+
+        let review = self.reviews().pop()?;
+        if review.action.is_none() || review.is_about(self.decision()) {
+            return None;
+        }
+        let confirmed = review.result().or(review.before)?;
+        (Some(&confirmed) != self.prediction().as_ref()).then_some(confirmed)
     }
 
     /// Returns a clause for each of the last changes, and for a review that followed them.

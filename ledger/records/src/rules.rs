@@ -55,6 +55,8 @@ pub(crate) enum Rule {
     TrialsStayTrials,
     /// A mandate may name a field by an alias, as a record may.
     FieldAliases,
+    /// Any other result that displaces a reviewer's needs a further review, not only the overridden one.
+    ThirdResults,
 }
 
 impl Rule {
@@ -81,7 +83,8 @@ impl Rule {
             | Self::Vocabulary
             | Self::RepeatsKeepReviews
             | Self::TrialsStayTrials
-            | Self::FieldAliases => Revision::V6,
+            | Self::FieldAliases
+            | Self::ThirdResults => Revision::V6,
         }
     }
 }

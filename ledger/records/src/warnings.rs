@@ -106,6 +106,11 @@ pub(crate) fn about_erasable(name: &str, field_type: &FieldType) -> String {
 /// itself. Case and punctuation do not count.
 pub fn intended_field(kind: &str, name: &str) -> Option<&'static str> {
     let folded = fold_name(name);
+    // Only a decision has this field. On a review, the reviewer's result would be lost.
+    if kind == "review" && folded == fold_name("human_decision") {
+        return Some("prediction");
+    }
+
     let has_meaning = NAMES.contains_key(&folded)
         || ORDINARY.contains(&folded.as_str())
         || is_personal_name(name);

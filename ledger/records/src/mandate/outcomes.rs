@@ -103,11 +103,19 @@ pub(super) fn objections(
             );
         } else if record.is_a(RecordKind::Decision) && !progress.is_about(repeats.get(&seq)) {
             rulings.decide_again();
-            unreviewed.extend(
-                rulings
-                    .binding()
-                    .and_then(|review| judge_decision(*record, review)),
-            );
+            if let Some(review) = rulings.binding() {
+                unreviewed.extend(judge_decision(*record, review));
+
+                if revision.has(Rule::ThirdResults)
+                    && let Some(objection) = judge_third_result(*record, review)
+                {
+                    unreviewed.push(objection);
+                    // The reviewer may have asked for just this, as with `retest`, and was obeyed.
+                    if progress.has_carried_out(review) {
+                        rulings = Rulings::default();
+                    }
+                }
+            }
             last_change = seq;
             let next = Progress::new(Some(*record), needs_meaning);
             findings.extend(std::mem::replace(&mut progress, next).finish());
@@ -298,6 +306,22 @@ fn judge_decision(decision: Record<'_>, review: &Review<'_>) -> Option<Finding> 
         cites,
         reason,
     ))
+}
+
+/// Objects if the model decided neither what a reviewer had put in place, nor what they had set aside.
+fn judge_third_result(decision: Record<'_>, review: &Review<'_>) -> Option<Finding> {
+    let prediction = decision.get(field::PREDICTION)?;
+    if review.result()? == prediction || review.before.as_ref() == Some(&prediction) {
+        return None;
+    }
+
+    let reason = format!(
+        "{}, but the model then decided `{prediction}`, which needs a further review",
+        describe(review)
+    );
+    let cites = &[review.record.entry.seq];
+    let finding = Finding::new(WithinBounds, NotEvidenced, decision, cites, reason);
+    Some(finding)
 }
 
 /// Objects if the case had changed since the state that a review names.

@@ -70,6 +70,12 @@ impl<'e> Progress<'e> {
             .is_some_and(|decision| Some(&decision.entry.seq) == seq)
     }
 
+    /// Returns whether an outcome has carried out the result that this review left standing.
+    pub(super) fn has_carried_out(&self, review: &Review<'e>) -> bool {
+        let done = self.done.as_ref().map(|done| Label::new(&done.result));
+        done.is_some() && done == standing_result(review)
+    }
+
     /// Takes in an outcome. `ruling` is the review that says which result stands, if one does.
     pub(super) fn add_outcome(
         &mut self,
@@ -119,7 +125,7 @@ impl<'e> Progress<'e> {
             self.set_done(outcome, result.to_string(), standing);
         } else if is_settled {
             if let Some(review) = change {
-                self.add_later_outcome(outcome, &action, review, interpretation);
+                self.add_later_outcome(outcome, &action, other, review, interpretation);
             }
         } else if let Some(result) = other {
             if self.object(outcome, &action, &result, ruling, interpretation) {
@@ -146,22 +152,26 @@ impl<'e> Progress<'e> {
         self.results.iter().any(is_other) || (review.is_override() && review.before.is_none())
     }
 
-    /// Takes in an outcome that follows the one which carried out the reviewer's result.
+    /// Takes in an outcome that follows the one which carried out the reviewer's result. `other` is
+    /// the result that it carries out instead, if that is known.
     fn add_later_outcome(
         &mut self,
         outcome: Record<'e>,
         action: &Label<'_>,
+        other: Option<String>,
         review: &Review<'e>,
         interpretation: Interpretation<'_>,
     ) {
         let is_carried_out = |result| agrees(interpretation, action, result);
-        if interpretation.has_map() || !self.results.iter().any(is_carried_out) {
-            return;
-        }
+        let what = match other {
+            _ if interpretation.has_map() => return,
+            _ if self.results.iter().any(is_carried_out) => "what was set aside".to_owned(),
+            Some(result) => format!("`{result}`"),
+            None => return,
+        };
 
         let reason = format!(
-            "{}, but the later outcome `{action}` carries out what was set aside, which needs a \
-             further review",
+            "{}, but the later outcome `{action}` carries out {what}, which needs a further review",
             describe(review)
         );
         let cites = &[review.record.entry.seq];

@@ -160,6 +160,43 @@ fn a_vocabulary_ends_a_doubt_but_clears_no_violation_and_cannot_be_restated() {
 }
 
 #[test]
+fn a_third_result_that_displaces_a_reviewers_needs_a_further_review() {
+    let meanings = [
+        ("certified", Some("clear")),
+        ("resampled", Some("retest")),
+        ("notified", Some("notifiable")),
+    ];
+    let start = [
+        &statement("risk", &meanings),
+        &decision("clear"),
+        &review("anna", "override", Some("retest")),
+    ];
+    let graded = &decision("notifiable");
+    let resampled = &outcome("resampled");
+    let notified = &outcome("notified");
+    let confirmed = &review("anna", "confirm", None);
+
+    for (steps, expected) in [
+        (vec![graded], NotEvidenced),
+        (vec![graded, notified], No),
+        (vec![resampled, notified], NotEvidenced),
+        (vec![resampled, graded, notified], NotEvidenced),
+        (vec![resampled, graded, notified, confirmed], Yes),
+        (vec![resampled, graded, confirmed, notified], Yes),
+    ] {
+        let case = [Vec::from(start), steps].concat();
+        let judgement = verdict(&json!({}), &case);
+        assert_eq!(judgement.governed(), expected, "{case:?}: {judgement}");
+    }
+
+    let entries = under(&json!({}), &[graded, confirmed, &decision("clear")]);
+    assert_eq!(
+        Case::new(&entries[1..]).ending().unwrap(),
+        "clear, after a reviewer had confirmed notifiable"
+    );
+}
+
+#[test]
 fn filing_a_decision_again_loses_no_review() {
     let mandate =
         json!({"bounds": [{"field": "prediction", "one_of": ["red"], "review_within_hours": 1}]});
