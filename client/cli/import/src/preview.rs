@@ -154,6 +154,7 @@ impl Preview {
                     (storage, _) => (storage, value),
                 }
             }
+            (None, None) if field == "explanation_ref" => self.stored_form(record, "explanation"),
             // The kind and the decision ID are stored in the entry, outside the record's fields.
             (None, None) if field == "kind" => (Storage::Permanent, record.kind.as_str().into()),
             (None, None) => (Storage::Permanent, record.subject.to_string().into()),

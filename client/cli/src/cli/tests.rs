@@ -93,6 +93,8 @@ fn the_reference_page_is_up_to_date() {
 
     // Drop the decorative arrows and the headings that skip four levels.
     let body = body.replace('↴', "").replace("###### ", "");
+    // The generator prefixes the program's name even to a usage line that has it.
+    let body = body.replace("`candor candor ", "`candor ");
     // Keep only the first usage line of a command that also has subcommands.
     let body = ["anchor", "gateway", "node"]
         .iter()

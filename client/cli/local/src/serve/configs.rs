@@ -137,6 +137,22 @@ pub(super) fn edited_keys(directory: &Path) -> anyhow::Result<Vec<(&'static str,
     Ok(edited)
 }
 
+/// Returns the settings that a new deployment turns on, and that this directory does not have.
+pub(super) fn lacking_keys(directory: &Path) -> anyhow::Result<Vec<String>> {
+    let mut lacking = Vec::new();
+    for (name, template) in [
+        (GATEWAY_CONFIG, gateway_template()),
+        (CLIENT_CONFIG, owner_template()),
+    ] {
+        let generated: toml::Table = toml::from_str(&template)?;
+        let own: toml::Table = toml::from_str(&read_text(&directory.join(name))?)?;
+        let keys = generated.into_iter().map(|(key, _)| key);
+        // A deployment's gateway authenticates its callers instead.
+        lacking.extend(keys.filter(|key| !own.contains_key(key) && key != "check_host"));
+    }
+    Ok(lacking)
+}
+
 fn flatten(prefix: &str, table: toml::Table) -> Vec<(String, toml::Value)> {
     let mut settings = Vec::new();
     for (key, value) in table {

@@ -76,6 +76,15 @@ impl Handover {
             }
         }
 
+        let lacking = configs::lacking_keys(&self.root)?;
+        if !lacking.is_empty() {
+            warnings.push(format!(
+                "the deployment's files have settings that the directory did not have: {}. They \
+                 change what is stored or cached: see docs/operate/upgrades.md",
+                lacking.join(", ")
+            ));
+        }
+
         let stored = paths::stored(&self.root)?;
         for file in stored
             .iter()

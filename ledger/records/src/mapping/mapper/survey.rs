@@ -399,6 +399,18 @@ impl SampleRow<'_> {
         ))
     }
 
+    fn note_on_cost(&self) -> Option<String> {
+        if !self.lacks("cost") || !self.has_kind("inference") {
+            return None;
+        }
+
+        let columns = self.unassigned_columns(|name, _| has_word(name, &["cost"]));
+        let option = map_option("cost", columns.first()?);
+        Some(format!(
+            "no column is taken for the cost, so these calls count in no sum of costs; `{option}` names one"
+        ))
+    }
+
     fn note_on_model_calls(&self) -> Option<String> {
         let mapper = self.mapper;
         let has = |words: &[&str]| {
@@ -536,6 +548,7 @@ impl SampleRow<'_> {
         }
         notes.extend(self.note_on_other_times());
         notes.extend(self.note_on_model_calls());
+        notes.extend(self.note_on_cost());
         if self.mapper.survey.has_values_as_names() {
             notes.push(
                 "the first row was taken as the header, but looks like data: if the file has no \
@@ -544,8 +557,7 @@ impl SampleRow<'_> {
             );
         }
         if self.lacks("person") && (self.has_kind("decision") || self.has_kind("inference")) {
-            let columns =
-                self.unassigned_columns(|name, _| has_word(name, &["email", "name", "username"]));
+            let columns = self.unassigned_columns(|name, _| may_name_person(name));
             notes.push(format!(
                 "no column names the person concerned, so `erase --person` will not find these \
                  records; `{}` names one",
@@ -651,6 +663,13 @@ fn is_time(name: &str, value: &Value, clock: &Clock) -> bool {
 
 fn words(name: &str) -> Vec<String> {
     snake_case(name).split('_').map(str::to_owned).collect()
+}
+
+fn may_name_person(column: &str) -> bool {
+    const THINGS: [&str; 8] = [
+        "agent", "file", "function", "host", "model", "product", "service", "tool",
+    ];
+    has_word(column, &["email", "name", "username"]) && !has_word(column, &THINGS)
 }
 
 fn has_word(name: &str, wanted: &[&str]) -> bool {

@@ -138,8 +138,13 @@ fn describe_decision(decision: Record<'_>) -> String {
         Some(true) => "returned a score, and had its own label",
         _ => "decided",
     };
+    let trial = if decision.is_trial() {
+        clause(" This was a trial, in ", field::ENVIRONMENT.raw(), ".")
+    } else {
+        String::new()
+    };
     format!(
-        "{who} {verb}{} on {}{}{}{}.{late}",
+        "{who} {verb}{} on {}{}{}{}.{trial}{late}",
         clause(" “", field::PREDICTION.raw(), "”"),
         format_time(decision.occurred()),
         clause(", by the rule “", field::CANDOR_RULE.raw(), "”"),
