@@ -57,6 +57,8 @@ pub(crate) enum Rule {
     FieldAliases,
     /// Any other result that displaces a reviewer's needs a further review, not only the overridden one.
     ThirdResults,
+    /// A server that reports other weights than its route expects gives no "yes".
+    OtherWeights,
 }
 
 impl Rule {
@@ -84,7 +86,8 @@ impl Rule {
             | Self::RepeatsKeepReviews
             | Self::TrialsStayTrials
             | Self::FieldAliases
-            | Self::ThirdResults => Revision::V6,
+            | Self::ThirdResults
+            | Self::OtherWeights => Revision::V6,
         }
     }
 }

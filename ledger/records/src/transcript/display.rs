@@ -120,7 +120,13 @@ impl Caption {
             _ => warnings.last().cloned(),
         };
         if record.has(field::CONTENTS) {
-            warnings.push("too large to be stored completely".to_owned());
+            // Size is only one cause: a crash of the gateway loses the answer too.
+            let warning = if revision >= Revision::V6 {
+                "not stored completely"
+            } else {
+                "too large to be stored completely"
+            };
+            warnings.push(warning.to_owned());
         }
 
         let tokens = record

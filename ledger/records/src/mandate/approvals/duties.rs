@@ -144,6 +144,15 @@ impl Approvals {
         self.standing(author, role, deciders)
     }
 
+    /// Returns whether the version has a document of this kind from an actor who may supply one.
+    pub fn has_document(&self, model: &Model, kind: &str) -> bool {
+        let mut events = self.lifecycle(&model.name, &model.version).iter();
+        events.any(|event| {
+            event.document.as_deref() == Some(kind)
+                && self.document_standing(event, &[]) != Standing::Unentitled
+        })
+    }
+
     /// Returns whether an actor's approval counts if it is the entry `at`. `approvers` is the
     /// verifier's own list.
     pub fn accepts(&self, actor: &str, at: Seq, approvers: &[String]) -> bool {

@@ -44,6 +44,10 @@ impl Judge<'_> {
                 let reason = "no `model_checksum` to compare with the approved artifact";
                 self.add(Approved, NotEvidenced, record, cites, reason);
             }
+        } else if self.revision.has(Rule::OtherWeights) && record.has(field::EXPECTED_CHECKSUM) {
+            let reason = "the server reported other weights than the gateway's route expects, and \
+                          the approval names no artifact";
+            self.add(Approved, NotEvidenced, record, cites, reason);
         }
 
         let reason = format!("{} was approved", describe_model(record, self.revision));

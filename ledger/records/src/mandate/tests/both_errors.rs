@@ -123,6 +123,18 @@ fn an_outcome_must_agree_with_the_result_that_stands_after_review() {
     }
 }
 
+#[test]
+fn other_weights_than_the_route_expects_give_no_yes_without_an_approved_artifact() {
+    let weighed = with(
+        &decision("approved"),
+        json!({"model_checksum": "sha256:cd"}),
+    );
+    let swapped = with(&weighed, json!({"expected_checksum": "sha256:ab"}));
+
+    assert_eq!(verdict(&json!({}), &[&weighed]).governed(), Yes);
+    assert_eq!(verdict(&json!({}), &[&swapped]).governed(), NotEvidenced);
+}
+
 pub(super) fn outcome(action: &str) -> Value {
     json!({"kind": "outcome", "by": "service", "action": action})
 }
