@@ -55,6 +55,12 @@ pub fn backup_location(config: &Path) -> anyhow::Result<Option<String>> {
         .filter(|to| !to.is_empty()))
 }
 
+/// Returns the location in a configuration file's `[daily]`, if it has one.
+#[doc(hidden)]
+pub fn daily_location(config: &Path) -> Option<String> {
+    Some(Config::read(config).ok()?.daily?.to)
+}
+
 /// Creates the key that signs the heads of `origin` in a new file, and returns its verifier key.
 pub fn create_head_key(origin: &str, file: &Path) -> anyhow::Result<VerifierKey> {
     let key = HeadKey::generate(origin, &mut fill_random)?;

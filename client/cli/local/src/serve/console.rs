@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use candor_client::LedgerDirectory;
 use candor_gateway::Settings;
+use candor_services::anchor;
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -40,6 +41,9 @@ pub(super) fn command(program: PathBuf, gateway: &Settings) -> Command {
         .args(["--link-token-file", layout::ADMINISTRATOR_TOKEN])
         .args(["--config", layout::CLIENT_CONFIG])
         .args(["--folder", layout::CONSOLE_DATA]);
+    if let Some(location) = anchor::daily_location(Path::new(layout::ANCHOR_CONFIG)) {
+        command.args(["--anchors", &location]);
+    }
     if let Some(tls) = &gateway.tls {
         command.arg("--tls-certificate").arg(&tls.certificate);
         command.arg("--tls-key").arg(&tls.key);
