@@ -130,7 +130,9 @@ class HonestQuarter(OneMachine):
         self.override(kim)
         client.add("doubtful", {"action": "approved"}, kind="outcome")
 
-        wait_until(lambda: page.goto(self.url) and "103 kept to the rules" in text(page))
+        wait_until(lambda: page.goto(self.url) and "103 kept to the rules" in page.content())
+        self.assertIn("Governed? Yes", text(page))
+        self.assertIn("No review, approval or erasure waits for you", text(page))
         self.assertIn("No open findings", text(page))
         self.report(page)
         self.assertIn("All 103 cases kept to the terms", text(page.locator(".headline.yes")))

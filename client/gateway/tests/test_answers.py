@@ -264,19 +264,31 @@ class Owners(Served):
         listed = json.loads(self.ledger.run(*command, "--of-version=1", "--output=json"))
         self.assertEqual([row["decision"] for row in listed["deliveries"]], ["claim-1", "claim-2"])
 
-    def wait_until_stored_for(self, person, fingerprint):
-        def listed():
-            return self.ledger.attempt("cache", "recipients", fingerprint).stdout
+    def await_fingerprint(self, person):
+        """Waits until the person's answer is recorded and cached."""
 
-        wait_for(lambda: re.search(rf" {person} .* computed", listed()), listed)
+        def shown(*command):
+            return self.ledger.attempt(*command).stdout
+
+        def fingerprints():
+            found = shown("record", "find", "--person", person, "--output=json")
+            return re.findall(r'"fingerprint": ?"([^"]+)"', found)
+
+        wait_for(fingerprints, lambda: "the call was not recorded")
+        fingerprint = fingerprints()[0]
+        wait_for(
+            lambda: re.search(rf" {person} .* computed", shown("cache", "recipients", fingerprint)),
+            lambda: "the answer was not cached",
+        )
+        return fingerprint
 
     def test_the_list_for_letters_has_all_who_got_the_same_words_from_another_version(self):
         request = chat(f"Which code? {new_id()}")
         for person, words in [("ann", "8471.30"), ("bo", "8471.41"), ("cy", "8471.30")]:
             self.script(completion(words, id=new_id()))
             headers = {"x-candor-person": person, "cache-control": "no-cache"}
-            fingerprint = self.post(request, **headers).headers["x-candor-fingerprint"]
-            self.wait_until_stored_for(person, fingerprint)
+            self.post(request, **headers)
+            fingerprint = self.await_fingerprint(person)
         self.ledger.run("cache", "revoke", fingerprint, "--reason", "incorrect")
 
         command = ["cache", "recipients", fingerprint, "--of-version=3", "--output=json"]

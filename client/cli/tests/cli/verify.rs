@@ -62,7 +62,15 @@ fn expect(dir: &Path, arguments: &str, status: i32, part: &str) {
     }
     assert_eq!(audited.status.code(), Some(status), "{arguments}");
     let verdict: Value = serde_json::from_slice(&audited.stdout).unwrap();
-    assert_eq!(verdict, report, "{arguments}");
+    assert_eq!(without_age(&verdict), without_age(&report), "{arguments}");
+}
+
+/// Returns a verdict's text without the file's age in seconds, which grows between two runs.
+fn without_age(verdict: &Value) -> String {
+    let text = verdict.to_string();
+    let parts = text.split("--max-age allows: ");
+    let rest = parts.map(|part| part.split_once(", as of ").map_or(part, |(_, rest)| rest));
+    rest.collect()
 }
 
 /// Returns the path of `candor-audit`, which a build of the workspace puts beside `candor`.

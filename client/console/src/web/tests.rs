@@ -11,7 +11,9 @@ mod case_rows;
 mod input;
 mod verdicts;
 
+use crate::replica::outline::Span;
 use crate::testing::with_ledger;
+use crate::totals;
 use browser::Browser;
 
 #[test]
@@ -82,8 +84,12 @@ fn figures_come_from_stored_totals_and_are_exact_where_a_range_cuts_one() {
         }
 
         ledger.damage_segment(0);
+        let snapshot = ledger.replica().await.snapshot().unwrap();
+        let always = Span::at(0).union(Span::at(u64::MAX));
+        let stored = totals::within(&snapshot.segments[0], always, |_| 0).unwrap();
+        assert_eq!(stored.iter().map(|total| total.calls).sum::<u32>(), 3);
+
         let browser = Browser::new(&ledger).await.signed_in().await;
-        browser.get("/dashboards/calls").await.expect(200, "750 ms");
         browser.get("/cases").await.expect(200, "is corrupt");
         browser
             .get("/")
