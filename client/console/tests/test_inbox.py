@@ -161,6 +161,7 @@ class Inbox(OneMachine):
         self.assertIn("How long to appeal 2?", text(page))
         self.assert_accessible(page, "person")
         press(page, "Set hold")
+        self.assertIn("ida Under a legal hold", text(page))
         erase()
         wait_until(lambda: "A legal hold still blocks it" in self.inbox(page))
 

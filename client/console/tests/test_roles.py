@@ -154,7 +154,7 @@ class Roles(TenantTest):
         self.sign_in("anna")
         form = self.get(page)
         self.assertIn("from “Not evidenced” to “Yes”", text(form))
-        self.assertRegex(form, r'(?s)<select name="prediction">.*"approved".*"declined"')
+        self.assertRegex(form, r'name="prediction" value="approved"')
         override = {"action": "override", "reason": "Her income suffices."}
         self.assertIn("aproved", self.submit(page, "/case", **override, prediction="aproved"))
         self.assertEqual(self.verdict("unsure-1"), "Not evidenced")
@@ -163,6 +163,33 @@ class Roles(TenantTest):
 
         self.submit(page, "/case", **override, prediction="x", **{"despite-violation": "yes"})
         self.assertEqual(self.verdict("unsure-1"), "No")
+
+    def test_a_required_document_counts_on_the_models_page_as_in_a_verdict(self) -> None:
+        self.approve("filed", "chair", {"requires": {"documents": ["impact_assessment"]}})
+        page = "/model?name=filed&version=1"
+        document = {"kind": "impact_assessment", "digest": "a" * 64}
+        self.sign_in("anna")
+        self.await_text(page, "document missing")
+        self.submit(page, "/model/document", **document)
+        self.assertNotIn("document missing", text(self.get(page)))
+
+        run(CANDOR, "role", "grant", "evaluate", "board", *self.root)
+        self.approve("unfiled", "chair", {"requires": {"documents": ["impact_assessment"]}})
+        fields = ["event=document_added", "document_kind=impact_assessment"]
+        fields = [f"--field={field}" for field in [*fields, f"document_digest=sha-256:{'a' * 64}"]]
+        run(
+            CANDOR,
+            "record",
+            "add",
+            "model:unfiled/1",
+            "--kind=model",
+            *fields,
+            *self.configs["anna"],
+        )
+        page = "/model?name=unfiled&version=1"
+        self.await_text(page, "by anna")
+        self.assertIn("document missing", text(self.get(page)))
+        self.assertNotIn("Add a document", self.get(page))
 
     def test_a_second_approver_completes_an_approval_and_can_withdraw_it(self) -> None:
         requires = {"fields": ["prediction"], "approvers": 2}

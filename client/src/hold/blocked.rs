@@ -29,7 +29,7 @@ pub struct BlockedErasure {
     pub erasure: WaitingErasure,
 }
 
-/// Returns each blocked erasure once, with one of its cases.
+/// Returns each blocked erasure once, with one of its cases: a held one, as long as there is any.
 ///
 /// # Errors
 /// See [`Error`].
@@ -55,12 +55,16 @@ pub async fn blocked_erasures(client: &Client) -> Result<Vec<BlockedErasure>, Er
             .blocked_erasures(subject, &entries, &periods, NEVER)
             .await?
         {
-            if !blocked.iter().any(|known| known.erasure.seq == erasure.seq) {
-                blocked.push(BlockedErasure {
-                    subject: subject.clone(),
-                    is_held,
-                    erasure,
-                });
+            let seq = erasure.seq;
+            let found = BlockedErasure {
+                subject: subject.clone(),
+                is_held,
+                erasure,
+            };
+            match blocked.iter_mut().find(|known| known.erasure.seq == seq) {
+                Some(known) if is_held && !known.is_held => *known = found,
+                Some(_) => {}
+                None => blocked.push(found),
             }
         }
     }

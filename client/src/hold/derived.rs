@@ -300,7 +300,7 @@ pub(super) async fn set(
         ),
         (
             Link::OtherCase,
-            "the same person has other cases, which are NOT on hold unless you hold the person, as `candor hold set --person` does",
+            "the same person has other cases, which are NOT on hold unless you hold the person",
         ),
     ] {
         let cases = named.iter().filter(|(by, _)| *by == link);

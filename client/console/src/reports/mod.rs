@@ -783,10 +783,13 @@ async fn select_cases(
             "no records found for {scope}{apart}, but {strays}: check the names, or widen the scope"
         );
     }
-    bail!(
-        "no records found for {scope}{apart}: check that the names are spelled as recorded and that \
-         the tenant key is the same"
-    )
+
+    let advice = if scope.is_period() {
+        "choose another period, or check any name that you entered"
+    } else {
+        "check that the names are spelled as recorded and that the tenant key is the same"
+    };
+    bail!("no records found for {scope}{apart}: {advice}")
 }
 
 async fn read_ids(

@@ -66,6 +66,8 @@ pub(in crate::web) struct Outcome {
     pub(in crate::web) text: String,
     /// Headings, each with its lines.
     pub(in crate::web) details: Vec<(&'static str, Vec<String>)>,
+    /// The person whose page shows it. An address cannot say so, because proxies log those.
+    pub(in crate::web) person: Option<String>,
 }
 
 /// The URL parameter that names a result.
@@ -252,6 +254,14 @@ impl Outcome {
             status,
             text,
             details: Vec::new(),
+            person: None,
+        }
+    }
+
+    pub(in crate::web) fn about(self, person: String) -> Self {
+        Self {
+            person: Some(person),
+            ..self
         }
     }
 }

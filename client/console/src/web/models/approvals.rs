@@ -5,7 +5,7 @@ use candor_ledger::entry::{Entry, Model, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_records::json::from_canonical;
-use candor_records::mandate::{Document, Mandate, Signatures, document_title};
+use candor_records::mandate::{Mandate, Signatures, document_title};
 use candor_records::privacy::ERASABLE_FIELDS_ROLE;
 use candor_records::schema::{ModelEvent, field};
 use candor_records::view::Record;
@@ -160,12 +160,12 @@ impl Approval {
             problems.push(("evaluation failed", text));
         }
 
-        let documents = events.iter().filter_map(|event| Document::of(event.entry));
-        let kinds: Vec<_> = documents.map(|document| document.kind).collect();
         let required = self.mandate.iter().flat_map(Mandate::required_documents);
-        for kind in required.filter(|kind| !kinds.contains(&kind.as_str())) {
+        for kind in required.filter(|kind| !approvals.has_document(model, kind)) {
             let title = escape_text(&document_title(kind));
-            let text = format!("A required document is not recorded: {title}.");
+            let text = format!(
+                "A required document is not recorded by an approver or an evaluator: {title}."
+            );
             problems.push(("document missing", text));
         }
 

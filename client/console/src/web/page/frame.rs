@@ -243,6 +243,11 @@ impl Frame {
         self.may_append() && self.has_duty(Role::Approve)
     }
 
+    pub(crate) fn may_add_document(&self) -> bool {
+        let is_approver = self.roles_allow(|roles, actor| roles.holds(actor, Role::Approve, NOW));
+        self.may_append() && (is_approver || self.has_duty(Role::Evaluate))
+    }
+
     pub(crate) fn may_resolve(&self) -> bool {
         self.may_write() && self.has_duty(Role::Resolve)
     }

@@ -122,7 +122,9 @@ pub(super) async fn page(
     let frame = Frame::current();
     let mut actions = ["/access-request/answered", "/access-request/hold", ERASE].into_iter();
     let refused = actions.find(|action| frame.form(action).is_refused());
-    let person = form.or_refused(refused.unwrap_or_default());
+    let outcome = done.outcome(&console, &user);
+    let remembered = outcome.as_ref().and_then(|outcome| outcome.person.clone());
+    let person = remembered.unwrap_or_else(|| form.or_refused(refused.unwrap_or_default()));
     let person = Some(person.as_str()).filter(|person| !person.is_empty());
     let view = console.view().await?;
 
@@ -158,7 +160,7 @@ pub(super) async fn page(
         candidate_count: candidates.len(),
         gaps,
         unnamed,
-        outcome: done.outcome(&console, &user),
+        outcome,
         person: person.unwrap_or_default().to_owned(),
         held,
         is_on_hold,
@@ -187,13 +189,14 @@ pub(super) async fn close_request(
         }
     }
 
+    let person = form.get("person").to_owned();
     let client = client.with_permanent_fields(&["received".to_owned()]);
     let change = async move {
         let entry = client.add_record(record, ChangeOptions::default()).await?;
         let seq = entry.seq();
         let actor = &entry.entry.actor;
         let text = format!("The answer is recorded in entry {seq}, by {actor}.");
-        Ok(Outcome::new(Status::Ok, text))
+        Ok(Outcome::new(Status::Ok, text).about(person))
     };
     submission.once(&console, "/access-request", change).await
 }

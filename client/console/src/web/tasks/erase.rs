@@ -215,6 +215,7 @@ fn describe_erasure(erasure: &Erasure, client: &Client) -> Outcome {
     ];
 
     Outcome {
+        person: None,
         status,
         text: text.join(" "),
         details,

@@ -37,7 +37,7 @@ pub(super) async fn change(
                 "This person's cases are under a legal hold, also later ones.",
             )
         };
-        Ok(describe_hold_change(change, Status::Ok, text))
+        Ok(describe_hold_change(change, Status::Ok, text).about(person))
     };
     submission.once(&console, "/access-request", change).await
 }

@@ -10,6 +10,7 @@ use candor_records::settings::Section;
 
 use super::cached::Dated;
 use super::expiry::ExpirySection;
+use super::rules_access::RulesAccess;
 use super::runs::RunRow;
 use super::{escape_text, format_thousands, pluralize};
 use crate::reports::table::Table;
@@ -38,8 +39,9 @@ struct RetentionPage {
     schedule: Option<Schedule>,
     runs: Vec<RunRow>,
     tables: Vec<Table>,
-    /// Whether the user may change the rules, and the schedule. In the ledger they need a role.
-    may_edit: bool,
+    may_edit_rules: bool,
+    /// Whether the user may change the schedule. With rules in the ledger, they need a role.
+    may_schedule: bool,
     may_switch_off: bool,
     /// The revision of the settings' schedule.
     revision: u64,
@@ -107,7 +109,8 @@ pub(super) async fn page(
     render(&RetentionPage {
         confirmable,
         expiry,
-        may_edit: is_administrator || (may_write && !has_recorded_rules),
+        may_edit_rules: RulesAccess::of(&console).await?.may_save,
+        may_schedule: is_administrator || (may_write && !has_recorded_rules),
         may_switch_off: is_administrator || (may_write && revision == 0),
         revision,
         outcome: done.outcome(&console, &user),
@@ -218,6 +221,7 @@ pub(super) fn describe_hold_change(
     let actor = &change.recorded.entry.actor;
     let waiting = change.waiting.iter().map(ToString::to_string).collect();
     Outcome {
+        person: None,
         status,
         text: format!("{text} Recorded in entry {seq}, by {actor}."),
         details: vec![

@@ -18,6 +18,7 @@ use candor_storage::file;
 
 use super::record_task;
 use super::retention::Plan;
+use super::rules_access::{RulesAccess, read_rules_file};
 use crate::retention::minimums::Minimums;
 use crate::retention::{FILE, PRESETS, Rule, Rules, schedule};
 use crate::settings::Change;
@@ -26,7 +27,6 @@ use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, Submission, require_erase_right};
 use crate::web::page::error::{PageError, PageResult, render};
 use crate::web::page::form::{Fields, InField as _, InvalidInput};
-use crate::web::page::frame::Frame;
 use crate::web::page::status::Status;
 use crate::web::{Console, Shared};
 
@@ -233,14 +233,6 @@ async fn save(
     Ok(Outcome::new(Status::Ok, text))
 }
 
-fn read_rules_file(folder: &Path) -> anyhow::Result<Vec<u8>> {
-    let path = folder.join(FILE);
-    match std::fs::read(&path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
-        bytes => bytes.with_context(|| format!("cannot read `{}`", path.display())),
-    }
-}
-
 fn digest(bytes: &[u8]) -> String {
     hex::encode(sha256_parts(&[bytes]))
 }
@@ -287,18 +279,14 @@ impl RulesPage {
         replica_days: String,
         base: String,
     ) -> anyhow::Result<Self> {
-        let is_administrator = console.may_administer().await?;
-        let is_recorded = console.is_recorded(Section::Retention)?;
-        // Only `settings import` moves a file's rules into the ledger.
-        let has_file = !read_rules_file(&console.folder)?.is_empty();
-        let saves_to_ledger = is_recorded || (!has_file && console.has_administrator().await?);
+        let access = RulesAccess::of(console).await?;
 
         // The empty row lets the user add a rule.
         rows.push(RuleInput::default());
         let state = schedule::ScheduleState::read(&console.folder);
         Ok(Self {
-            saves_to_ledger,
-            may_save: is_administrator || (!saves_to_ledger && Frame::current().may_write()),
+            saves_to_ledger: access.saves_to_ledger,
+            may_save: access.may_save,
             rows,
             replica_days,
             expiry: ExpiryInput::default(),
