@@ -37,7 +37,7 @@ wording, markup or judging rules:
 4. If any verdict can differ, change `FORMAT` in the console's `replica/derived.rs`.";
 
 /// The last layout that a release has produced.
-const RELEASED_LAYOUT: u32 = 5;
+const RELEASED_LAYOUT: u32 = 6;
 
 /// The code that decides the bytes of the released layouts, below `ledger/`, with the digests of
 /// [`significant_code`].
