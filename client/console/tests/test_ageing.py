@@ -397,7 +397,7 @@ class Life:
 
     def check(self):
         # The doctor only looks, so the backup is as the step has left it, unless that was a kill.
-        self.run(DOCTOR)
+        self.test.assertNotIn("generation failed", self.run(DOCTOR))
         self.check_backup()
         with self.open() as client:
             self.check_cases(client)

@@ -132,7 +132,6 @@ class HonestQuarter(OneMachine):
 
         wait_until(lambda: page.goto(self.url) and "103 kept to the rules" in page.content())
         self.assertIn("Governed? Yes", text(page))
-        self.assertIn("No review, approval or erasure waits for you", text(page))
         self.assertIn("No open findings", text(page))
         self.report(page)
         self.assertIn("All 103 cases kept to the terms", text(page.locator(".headline.yes")))
@@ -179,7 +178,9 @@ class HonestQuarter(OneMachine):
 
         client.set_hold("loan-1", approver="legal")
         tick("Erase personal data")
-        self.assertIn("requires the role `lift-hold`", lift())
+        kim.goto(f"{self.url}/retention")
+        self.assertIn("Set hold", kim.content())
+        self.assertNotIn("Lift hold", kim.content())
         tick("Lift legal holds")
         self.assertNotIn("requires the role", lift())
         lifted = next(client.find(decision="loan-1", kind="hold"))

@@ -25,11 +25,17 @@ impl<'a> History<'a> {
         manifest: &Manifest,
         first: u64,
     ) -> anyhow::Result<Self> {
-        let after_files = first.max(manifest.size);
+        // An emptied branch has no tail, although a lock may have kept its deleted segments.
+        let mut segments = BTreeSet::new();
+        if manifest.size > 0 {
+            let after_files = first.max(manifest.size);
+            segments = tail::after(&location.storage, after_files).await?.firsts;
+        }
+
         Ok(Self {
             location,
             files: EntryReader::new(location, &manifest.entries, first..manifest.size),
-            segments: tail::after(&location.storage, after_files).await?.firsts,
+            segments,
             page: Vec::new().into_iter(),
             next: first,
         })

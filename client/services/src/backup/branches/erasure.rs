@@ -221,6 +221,11 @@ async fn remove_from_tail(
     size: u64,
     erased: &BTreeSet<ValueName>,
 ) -> anyhow::Result<()> {
+    // The tail of an emptied branch is obsolete. Rewriting a segment would renew its lock.
+    if size == 0 {
+        return Ok(());
+    }
+
     let storage = &location.storage;
     tail::remove(storage, &tail::superseded(location, size).await?.firsts).await?;
 
