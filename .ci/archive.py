@@ -249,6 +249,9 @@ def change_an_object(s3: Any, key: str) -> None:
     report = candor(f"audit ledger cold --verbose --trust policy --archive {BUCKET}", 1)
     check(key in report, "the audit names a changed object")
     with node("cold", BUCKET):
+        # The first entries are eight months old, so the node doubts today's date.
+        candor("cluster accept-clock --config backup.toml")
+        wait_for(lambda: "accept-clock" not in str(status()["trouble"]), "the clock to be accepted")
         error = candor("record show loan-1500 --timeout 10s", 3)
         check(key in error and key in status()["trouble"][0], f"so does the node: {error}")
         s3.put_object(Body=intact, **put)

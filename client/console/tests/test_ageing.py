@@ -338,6 +338,11 @@ class Life:
             self.write_backup_file(name, files[name])
             return
 
+        # The doctor reads no bucket. There, the lock has kept the sound version for a restore.
+        if self.bucket:
+            self.lose_the_machine()
+            return
+
         self.run(DOCTOR, status=1)
         if self.random.random() < 0.5:
             self.run("restore ledger")
