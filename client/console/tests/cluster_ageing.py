@@ -159,7 +159,7 @@ class ClusterLife(Life):
         self.record()
         self.run(f"evidence decision:{self.cases[0].id} --config {self.config} --out first.json")
         self.run(f"role grant administer owner --config {self.site.config('admin')}")
-        self.set_settings(SETTINGS + HALF_A_YEAR)
+        self.set_settings(SETTINGS)
         self.run(f"settings confirm --revision 1 --config {self.config}", program=CONSOLE)
 
     def set_settings(self, text):
@@ -226,7 +226,8 @@ class ClusterLife(Life):
 
     def delete_backup_files(self, prefix):
         if self.bucket:
-            self.bucket.objects.filter(Prefix=f"candor/{prefix}").delete()
+            for item in self.bucket.objects.filter(Prefix=f"candor/{prefix}"):
+                item.delete()
         else:
             shutil.rmtree(self.folder / "backups" / prefix)
 
@@ -312,7 +313,8 @@ class ClusterLife(Life):
         serve = [CONSOLE, "serve", "--config", self.config, "--folder", "console"]
         serve += ["--listen", f"127.0.0.1:{free_port()}"]
         self.record()
-        self.set_settings(SCHEDULE)
+        rules = SETTINGS.replace("[retention]", "[retention]\nrevision = 1") + HALF_A_YEAR
+        self.set_settings(rules + SCHEDULE)
         console = self.spawn(*serve)
         self.wait_until(state.exists)
         self.cut_power(console, *self.site.nodes.values(), self.site.anchor)

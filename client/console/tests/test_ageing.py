@@ -421,11 +421,13 @@ class Life:
 
     def check_backup(self):
         # A lock keeps the old versions in a bucket.
-        stored = b"".join(self.backup_files().values())
-        values = stored_values(stored)
+        files = self.backup_files()
+        values = {name: stored_values(stored) for name, stored in files.items()}
         for case in self.cases:
-            self.test.assertEqual(case.id.encode() in stored, case.state != "expired", case)
-            self.test.assertEqual(case.digest in values, case.state == "readable", case)
+            with_id = [name for name, stored in files.items() if case.id.encode() in stored]
+            self.test.assertEqual(bool(with_id), case.state != "expired", (case, with_id))
+            with_value = [name for name in files if case.digest in values[name]]
+            self.test.assertEqual(bool(with_value), case.state == "readable", (case, with_value))
 
 
 def stored_values(files):

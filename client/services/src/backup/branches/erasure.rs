@@ -5,7 +5,8 @@
 //! lacks from its nodes again.
 //!
 //! ```text
-//! reached/NAME   in a branch: how many entries of the branch NAME were applied to it
+//! reached/NAME    in a branch: how many entries of the branch NAME were applied to it
+//! reaching/NAME   the same, but counting those whose deleted files a lock still keeps
 //! ```
 
 use std::collections::BTreeSet;
@@ -27,6 +28,9 @@ use crate::backup::location::{EntryReader, Location};
 use crate::backup::manifest::{AbsentFile, Manifest};
 use crate::backup::published::{DIGESTS, FOLDERS, TAIL, UNFINISHED, publish, remove_unlisted};
 use crate::backup::tail::{self, Segment};
+
+const REACHED: &str = "reached";
+const REACHING: &str = "reaching";
 
 /// The erasures and expiries in a part of a branch.
 #[derive(Default)]
@@ -92,14 +96,27 @@ impl Branch {
 
     /// Returns how many entries of the other branch were applied to this one.
     pub(super) async fn reached_by(&self, other: &Self) -> anyhow::Result<u64> {
-        let stored = self.location.storage.read(&progress_file(other)).await?;
+        self.read_progress(REACHED, other).await
+    }
+
+    /// Like [`Self::reached_by`], with those that a later run must apply again.
+    pub(super) async fn touched_by(&self, other: &Self) -> anyhow::Result<u64> {
+        let begun = self.read_progress(REACHING, other).await?;
+        Ok(begun.max(self.reached_by(other).await?))
+    }
+
+    async fn read_progress(&self, folder: &str, source: &Self) -> anyhow::Result<u64> {
+        let file = format!("{folder}/{}", source.name);
+        let stored = self.location.storage.read(&file).await?;
         let text = String::from_utf8_lossy(&stored.unwrap_or_default()).into_owned();
         Ok(text.parse().unwrap_or(0))
     }
-}
 
-fn progress_file(source: &Branch) -> String {
-    format!("reached/{}", source.name)
+    async fn write_progress(&self, folder: &str, source: &Self, size: u64) -> anyhow::Result<()> {
+        let file = format!("{folder}/{}", source.name);
+        let storage = &self.location.storage;
+        storage.write(&file, size.to_string().into()).await
+    }
 }
 
 async fn reach(own: &Branch, manifest: &Manifest, other: &Branch) -> anyhow::Result<()> {
@@ -110,6 +127,8 @@ async fn reach(own: &Branch, manifest: &Manifest, other: &Branch) -> anyhow::Res
             bail!("{problem}");
         }
 
+        other.write_progress(REACHING, own, manifest.size).await?;
+
         // A lock that keeps an erased value must not keep the expired entries too.
         let values_removed = remove_values(other, &deletions.erased).await;
         if deletions.has_expiry {
@@ -118,9 +137,7 @@ async fn reach(own: &Branch, manifest: &Manifest, other: &Branch) -> anyhow::Res
         values_removed?;
     }
 
-    let progress = manifest.size.to_string().into();
-    let storage = &other.location.storage;
-    storage.write(&progress_file(own), progress).await
+    other.write_progress(REACHED, own, manifest.size).await
 }
 
 impl Deletions {

@@ -202,7 +202,7 @@ pub(in crate::backup) async fn erased_by_rivals(
         .filter_map(|branch| last_restore(&branch.changes));
     let parted = restores.map(|restore| restore.seq.0).min().unwrap_or(0);
     for rival in branches.rivals_of(root, own).await? {
-        let reached = own.reached_by(rival).await?;
+        let reached = own.touched_by(rival).await?;
         let mut history = History::from(&rival.location, &rival.manifest().await?, parted).await?;
         while let Some(line) = history.next().await? {
             if let Ok(entry) = Entry::parse(&line)
