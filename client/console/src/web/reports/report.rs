@@ -87,8 +87,11 @@ pub(in crate::web) async fn report(
             "category" => args.filter.category = text,
             "include" => args.include.push(value),
             "contents" => args.contents = true,
-            "check" => shows_verdict = !value.is_empty(),
-            "period" => is_last_quarter = value == "last-quarter",
+            // The form's buttons share this name, so that only one of them can count.
+            "check" => {
+                shows_verdict = !value.is_empty();
+                is_last_quarter = value == "last-quarter";
+            }
             "no_proof" => args.no_proof = true,
             "disclose" => {
                 let disclosure = Disclosure::from_str(&value, false);
@@ -107,7 +110,6 @@ pub(in crate::web) async fn report(
         let (first, last) = quarter_before(&zone.day(now())).context("today has no date")?;
         args.filter.since = Some(zoned_bound("since", &first, zone));
         args.filter.until = Some(zoned_bound("until", &last, zone));
-        shows_verdict = true;
     }
 
     let filter = &args.filter;
