@@ -85,7 +85,7 @@ class Spark(unittest.TestCase):
             subprocess.run(retract, check=True)
         subprocess.run([CONSOLE, "--entries", "256", "follow", "--once"], check=True)
         section = PAGE.read_text().partition("## Query with Spark")[2]
-        listing = re.search(r"(?s)```sh\ncandor-console(.*?)```", section)[1]
+        listing = re.search(r"(?s)```sh\ncandor( .*?)```", section)[1]
         subprocess.run(["bash", "-e", "-c", f'"$CANDOR_CONSOLE"{listing}'], check=True)
         os.environ["TZ"] = "America/Los_Angeles"
         cls.example = re.search(r"(?s)```python\n(.*?)```", PAGE.read_text())[1]

@@ -32,7 +32,8 @@ from support import AS_GIVEN, CANDOR, CONSOLE, free_port, wait_for, wait_until
 
 PAGE = (Path(__file__).resolve().parents[3] / "docs/guides/trino.md").read_text()
 PUBLISH, CREATE, EXAMPLE = (
-    shlex.split(block)[1:] for block in re.findall(r"runs it -->\n```sh\n(.*)", PAGE)
+    shlex.split(block.replace("ops console ", ""))[1:]
+    for block in re.findall(r"runs it -->\n```sh\n(.*)", PAGE)
 )
 WORKERS = int(os.environ.get("TRINO_WORKERS", "2"))
 SECRET = "invented-for-this-test"
