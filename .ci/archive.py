@@ -91,8 +91,8 @@ def status(port: int = 7401) -> dict[str, Any]:
     return dict(json.loads(done.stdout or "{}"))
 
 
-def trouble() -> list[str]:
-    """Returns the node's alarms, except its doubt about the date: the ledger is months old."""
+def alarms() -> list[str]:
+    """Returns the node's alarms, except that about the clock: the ledger is months old."""
     return [alarm for alarm in status()["trouble"] if "accept-clock" not in alarm]
 
 
@@ -255,9 +255,9 @@ def change_an_object(s3: Any, key: str) -> None:
     check(key in report, "the audit names a changed object")
     with node("cold", BUCKET):
         error = candor("record show loan-1500 --timeout 10s", 3)
-        check(key in error and key in trouble()[0], f"so does the node: {error}")
+        check(key in error and key in alarms()[0], f"so does the node: {error}")
         s3.put_object(Body=intact, **put)
-        wait_for(lambda: not trouble(), "the alarm to clear")
+        wait_for(lambda: not alarms(), "the alarm to clear")
         print("ok: the alarm clears once the object is restored")
 
 
@@ -299,7 +299,7 @@ def kill_while_compressing() -> None:
     with node("small"):
         wait_for(lambda: not entry_file("small", FILES - 1).exists(), "compression")
         evidence("small")
-        check(not trouble(), "the node finishes the compression")
+        check(not alarms(), "the node finishes the compression")
     candor("audit ledger small --trust policy")
     print("ok: its ledger is proved")
 
@@ -319,7 +319,7 @@ def kill_while_compacting() -> None:
     with node("padded"):
         wait_for(lambda: not (packs / "00000000.pack").exists(), "compaction")
         shown = [f"reason {n}" in candor(f"record show p-{n} --contents") for n in (0, 99, 199)]
-        check(all(shown) and not trouble(), "the contents are served")
+        check(all(shown) and not alarms(), "the contents are served")
     check(size("padded/values") < before / 2, "they take less than half of the space")
 
 
@@ -358,7 +358,7 @@ def kill_at_each_step(objects: list[str]) -> None:
         check(was_killed, f"nothing is lost by kill -9 at {calls} of {Path(path).name}")
     with node("killed", str(shelf)):
         wait_until_archived()
-        check(not entries[1].exists() and not trouble(), "the node finishes the work")
+        check(not entries[1].exists() and not alarms(), "the node finishes the work")
     candor(f"audit ledger killed --trust policy --archive {shelf}")
     print("ok: its ledger is proved")
 
@@ -423,7 +423,7 @@ def kill_while_contents_move() -> None:
         wait_for(lambda: not any(it.stat().st_size for it in Path().glob(PACKS)), "archiving")
         shown = [f"for {case}" in candor(f"record show {case} --contents") for case in cases]
         check(len(shown) > 8 and all(shown), f"all {len(cases)} acknowledged contents are served")
-        check(not trouble(), "the node reports no damage")
+        check(not alarms(), "the node reports no damage")
 
 
 def locked_bucket() -> Any:
