@@ -81,7 +81,7 @@ impl Answers {
     }
 
     /// Returns a warning if [`Self::recipients_of`] may lack calls.
-    pub fn doubt(&self, output: Digest) -> Option<String> {
+    pub fn warning(&self, output: Digest) -> Option<String> {
         let mut others = &self.outputs() - &self.same_as(output);
         if self.words.contains_key(&(self.fingerprint, output)) {
             others.retain(|other| !self.words.contains_key(other));

@@ -94,14 +94,14 @@ pub enum PersonIds {
 pub(super) type Output = (Fingerprint, [u8; 32]);
 
 /// The calls of a result and of its related results.
-pub(super) struct Found {
+pub(super) struct Recipients {
     pub(super) deliveries: Vec<Delivery>,
     /// For each output, some records of calls that have kept it as their answer.
     pub(super) copies: BTreeMap<Output, Vec<Entry>>,
     pub(super) is_semantic: bool,
 }
 
-impl Found {
+impl Recipients {
     fn add(&mut self, delivery: Delivery, call: Option<Record<'_>>) {
         if let Some(output) = delivery.output()
             && let Some(call) = call
@@ -265,7 +265,10 @@ impl Client {
     }
 
     #[compiled_once]
-    pub(super) async fn find_recipients(&self, fingerprint: Fingerprint) -> Result<Found, Error> {
+    pub(super) async fn find_recipients(
+        &self,
+        fingerprint: Fingerprint,
+    ) -> Result<Recipients, Error> {
         self.await_committed().await?;
         let own = self.existing_result_trail(fingerprint).await?;
 
@@ -276,7 +279,7 @@ impl Client {
         }
 
         let is_semantic = |write: &Write| write.fields.pattern() == Pattern::Semantic;
-        let mut all = Found {
+        let mut all = Recipients {
             deliveries: Vec::new(),
             copies: BTreeMap::new(),
             is_semantic: own.writes().any(|(_, write)| is_semantic(write)),

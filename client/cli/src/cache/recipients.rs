@@ -59,8 +59,8 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         let wanted = wanted.with_context(|| format!("the result has no version {version}"))?;
         deliveries = answers.recipients_of(wanted);
         summary = vec![headline(&deliveries, "received this answer")];
-        if let Some(doubt) = answers.doubt(wanted) {
-            eprintln!("warning: {doubt}");
+        if let Some(warning) = answers.warning(wanted) {
+            eprintln!("warning: {warning}");
         }
     }
     if let Some(path) = &args.out {

@@ -85,7 +85,7 @@ struct AnswerPage {
     /// `None` if there are too many to list.
     served: Option<Table>,
     /// Why that list may lack calls.
-    doubt: Option<String>,
+    warning: Option<String>,
     history: Vec<AnswerEvent>,
     guard: HiddenFields,
     as_of: String,
@@ -228,11 +228,11 @@ pub(super) async fn page(
 
     let hits = others.iter().chain([&answer]).map(|output| output.hits);
     let mut served = None;
-    let mut doubt = None;
+    let mut warning = None;
     if hits.sum::<u64>() <= HITS_LISTED_MAX {
         let deliveries = match Answers::read(client, fingerprint).await {
             Ok(answers) => {
-                doubt = answers.doubt(output);
+                warning = answers.warning(output);
                 answers.recipients_of(output)
             }
             // It is `result-only`.
@@ -249,7 +249,7 @@ pub(super) async fn page(
         answer,
         others,
         served,
-        doubt,
+        warning,
         history,
         guard: HiddenFields::new(&user),
         as_of: view.snapshot.as_of(),
