@@ -96,6 +96,7 @@ mod import;
 mod index;
 #[doc(hidden)]
 pub mod internal;
+#[cfg(feature = "page")]
 mod issue;
 mod join;
 mod local;
