@@ -161,12 +161,7 @@ async fn clients_and_auditors_who_know_only_the_first_members_follow_to_the_last
     for (old, new) in &replaced {
         cluster.start(*new).await.unwrap();
         cluster.add(*new).await.unwrap();
-        if cluster.leader().await.unwrap() == *old {
-            let leader = cluster.operator(*old).unwrap();
-            leader.transfer_leadership(Some(*new)).await.unwrap();
-        }
-        let leader = cluster.operator(cluster.leader().await.unwrap()).unwrap();
-        leader.remove_node(*old).await.unwrap();
+        cluster.remove(*old, *new).await.unwrap();
         cluster.stop(*old).await.unwrap();
     }
 

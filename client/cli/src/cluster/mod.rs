@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::common::duration;
 use crate::common::output::{Output, write_data, write_file};
+use crate::common::retry::retry;
 use crate::common::session::{self, Connection, TlsFlags};
 
 mod add;
@@ -247,8 +248,11 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
 }
 
 async fn remove_node(cluster: &Cluster, id: u64, output: Output) -> anyhow::Result<ExitCode> {
-    let leader = cluster.leader().await?;
-    let response = leader.remove_node(id).await?;
+    // Right after a transfer, the new leader can change Raft's members before it can write to the
+    // ledger. A repeated removal continues where the last one stopped.
+    let remove = async || Ok(cluster.leader().await?.remove_node(id).await?);
+    let response = retry(Instant::now() + cluster.timeout, remove).await?;
+
     let fields = json!({ "node_id": id, "seq": response.seq, "voters": response.voters });
     output.print(fields, || match response.seq {
         0 => format!(
@@ -347,7 +351,6 @@ pub(crate) fn parse_recovery_id(text: &str) -> Result<String, &'static str> {
 
 impl ClusterFlags {
     /// Returns the flags that select the client configuration.
-    #[cfg(feature = "server")]
     pub(crate) fn connection(&self) -> Connection {
         Connection {
             config: self.config.clone(),

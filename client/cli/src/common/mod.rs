@@ -11,6 +11,7 @@ pub(crate) mod local_ledger;
 pub(crate) mod log;
 pub(crate) mod output;
 pub(crate) mod point_in_time;
+pub(crate) mod retry;
 pub(crate) mod session;
 pub(crate) mod time_zone;
 

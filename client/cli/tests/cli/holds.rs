@@ -336,12 +336,7 @@ async fn held_outputs_that_are_no_longer_served_survive_the_replacement_of_all_n
             );
         }
 
-        if cluster.leader().await.unwrap() == old {
-            let leader = cluster.operator(old).unwrap();
-            leader.transfer_leadership(Some(new)).await.unwrap();
-        }
-        let leader = cluster.operator(cluster.leader().await.unwrap()).unwrap();
-        leader.remove_node(old).await.unwrap();
+        cluster.remove(old, new).await.unwrap();
         cluster.stop(old).await.unwrap();
     }
 }

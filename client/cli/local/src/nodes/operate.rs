@@ -191,6 +191,34 @@ impl Cluster {
         Ok(())
     }
 
+    /// Removes a member. If it is the leader, it first hands over to `successor`.
+    ///
+    /// # Errors
+    /// If the cluster keeps refusing.
+    pub async fn remove(&self, node: u64, successor: u64) -> anyhow::Result<()> {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        // A new leader needs a moment until it can write, and an election can come at any time.
+        while let Err(error) = self.try_remove(node, successor).await {
+            ensure!(
+                Instant::now() < deadline,
+                "cannot remove node {node}: {error}"
+            );
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    async fn try_remove(&self, node: u64, successor: u64) -> anyhow::Result<()> {
+        if self.leader().await? == node {
+            let leader = self.operator(node)?;
+            leader.transfer_leadership(Some(successor)).await?;
+        }
+
+        let leader = self.operator(self.leader().await?)?;
+        leader.remove_node(node).await?;
+        Ok(())
+    }
+
     /// Waits until all members' markers have the same index, size and head. All members must be
     /// running.
     ///

@@ -14,11 +14,12 @@ use clap::Args;
 use serde_json::json;
 use tokio::time::Instant;
 
-use self::steps::{Member, Rotation, holds_retired_keys, is_in_ledger, newest_view, retry, survey};
+use self::steps::{Member, Rotation, holds_retired_keys, is_in_ledger, newest_view, survey};
 use super::wrapping::Wrapping;
 use crate::cluster::ClusterFlags;
 use crate::common::error::Usage;
 use crate::common::output::{Lines, Output};
+use crate::common::retry::retry;
 use crate::common::session;
 
 mod files;

@@ -7,11 +7,13 @@ use candor_admin::Cluster;
 use candor_client::operator::messages::{
     GetKeysResponse, InstallKeysRequest, Node, RotateKeysRequest, RotateKeysResponse,
 };
-use candor_client::{Error, ErrorCode, Operator};
+use candor_client::{Error, Operator};
 use candor_ledger::signature::SigningKeys;
 use candor_node::cluster::keys::authorization::authorize;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
+
+use crate::common::retry::{TransientError, retry};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout for asking a node that may be down.
@@ -25,47 +27,6 @@ const DELETION_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Member {
     pub(super) node: Node,
     pub(super) keys: Result<GetKeysResponse, Error>,
-}
-
-/// A failure that a later attempt may not have.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct TransientError(String);
-
-/// Repeats `attempt` until it succeeds, fails for good, or the deadline passes.
-pub(super) async fn retry<T>(
-    deadline: Instant,
-    attempt: impl AsyncFn() -> anyhow::Result<T>,
-) -> anyhow::Result<T> {
-    loop {
-        match attempt().await {
-            Err(error) if should_retry(&error) && Instant::now() < deadline => {
-                sleep(POLL_INTERVAL).await;
-            }
-            result => return result,
-        }
-    }
-}
-
-fn should_retry(error: &anyhow::Error) -> bool {
-    match error.downcast_ref::<Error>() {
-        Some(Error::Unavailable { .. }) => true,
-        Some(error @ Error::Rejected { .. }) => matches!(
-            error.error_code(),
-            Some(
-                ErrorCode::ClockUnsure
-                    | ErrorCode::MembershipBusy
-                    | ErrorCode::NotInitialized
-                    | ErrorCode::NotLeader
-                    | ErrorCode::NotSealed
-                    | ErrorCode::NoLeader
-                    | ErrorCode::OutcomeUnknown
-                    | ErrorCode::QueueFull
-                    | ErrorCode::ShuttingDown
-            )
-        ),
-        _ => error.is::<TransientError>(),
-    }
 }
 
 /// Asks every member that is not skipped about its keys. This needs no leader, because missing keys

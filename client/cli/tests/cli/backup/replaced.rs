@@ -33,7 +33,7 @@ async fn one_policy_verifies_evidence_from_before_and_after_two_quick_replacemen
         let new = cluster.create_node().unwrap();
         cluster.start(new).await.unwrap();
         cluster.add(new).await.unwrap();
-        cluster.operator(3).unwrap().remove_node(old).await.unwrap();
+        cluster.remove(old, 3).await.unwrap();
         cluster.kill(old).unwrap();
     }
 
