@@ -93,16 +93,16 @@ impl Archive {
     ///
     /// # Errors
     /// Fails without removing a version unless the newest has exactly the bytes `newest`.
-    #[cfg_attr(
-        not(feature = "s3"),
-        expect(unused_variables, reason = "only a bucket has versions")
-    )]
     #[compiled_once]
     pub async fn remove_old_versions(
         &self,
         name: &str,
         newest: &[u8],
     ) -> anyhow::Result<Option<String>> {
+        // Only a bucket has versions.
+        #[cfg(not(feature = "s3"))]
+        let _ = newest;
+
         match &self.0 {
             Location::Directory(directory) => {
                 remove_leftovers(directory, name).await.map(|()| None)
@@ -128,11 +128,11 @@ impl Archive {
 
     /// Returns whether this is a bucket that locks new objects in compliance mode. Fails if
     /// that is unknown.
+    #[cfg_attr(feature = "s3", compiled_once)]
     #[cfg_attr(
         not(feature = "s3"),
         expect(clippy::unused_async, reason = "only a bucket is asked")
     )]
-    #[compiled_once]
     pub async fn is_locked(&self) -> anyhow::Result<bool> {
         match &self.0 {
             Location::Directory(_) => Ok(false),

@@ -23,8 +23,7 @@ use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-/// Starts the reason for a version that a lock keeps for a known time.
-pub(crate) const LOCKED: &str = "Object Lock keeps its version until";
+use crate::LOCKED;
 
 /// Long enough to transfer a pack of 256 MiB at 1 Mbit/s.
 pub(crate) const TRANSFER_TIMEOUT: &str = "40 minutes";

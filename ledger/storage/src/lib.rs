@@ -43,3 +43,7 @@ pub use remote::Remote;
 pub use storage::Probed;
 #[cfg(feature = "objects")]
 pub use {archive::Archive, storage::Storage};
+
+/// Starts the reason for a version that a lock keeps for a known time.
+#[cfg(feature = "objects")]
+const LOCKED: &str = "Object Lock keeps its version until";

@@ -28,10 +28,11 @@ use zeroize::Zeroizing;
 use super::damage::catch_damage;
 use super::directory::{DirectoryId, Writer};
 use super::history::is_change;
+#[doc(hidden)]
+pub use super::key_files::require_intact_keys as require_intact;
+use super::key_files::{COPIES, FOLDER, checksum, is_damaged, list};
 use super::location::{Location, digest};
 
-const FOLDER: &str = "keys";
-const COPIES: u64 = 2;
 const KEY_PREFIX: &str = "AGE-SECRET-KEY-PQ-1";
 
 /// Files by their path in a ledger's directory.
@@ -165,42 +166,6 @@ pub async fn are_stored(branch: &Location) -> anyhow::Result<bool> {
     Ok(!list(branch).await?.is_empty())
 }
 
-/// Fails if a copy of a branch's newest set of keys is damaged, or if it has lost them all.
-pub async fn require_intact(branch: &Location) -> anyhow::Result<()> {
-    const ADVICE: &str =
-        "a restore needs these keys: restart `candor serve`, which stores them again";
-
-    let had_keys = Writer::of(branch)
-        .await?
-        .is_some_and(|writer| writer.has_keys);
-    let sets = list(branch).await?;
-    ensure!(
-        !had_keys || !sets.is_empty(),
-        "the backup has lost its folder `{FOLDER}`, and {ADVICE}"
-    );
-    for (_, name) in sets.iter().rev().take(COPIES.try_into()?) {
-        ensure!(
-            !is_damaged(branch, name).await?,
-            "the backup's `{name}` is damaged, and {ADVICE}"
-        );
-    }
-    Ok(())
-}
-
-async fn is_damaged(branch: &Location, name: &str) -> anyhow::Result<bool> {
-    let parts: Vec<_> = name.split('-').collect();
-    let [_, expected, _] = parts.as_slice() else {
-        return Ok(false);
-    };
-    // A newer set may have replaced it meanwhile.
-    let bytes = branch.storage.read(name).await?;
-    Ok(bytes.is_some_and(|bytes| checksum(&bytes) != *expected))
-}
-
-fn checksum(ciphertext: &[u8]) -> String {
-    format!("{:.16}", digest(ciphertext))
-}
-
 impl Owner {
     /// Describes the working directory.
     pub fn new(read_keys: ReadKeys, client: PathBuf) -> anyhow::Result<Self> {
@@ -314,19 +279,4 @@ pub(super) async fn remove_before(branch: &Location, number: Option<u64>) -> any
         }
     }
     Ok(())
-}
-
-/// Returns the sets with their numbers, oldest first. A `#` marks an interrupted write.
-async fn list(branch: &Location) -> anyhow::Result<Vec<(u64, String)>> {
-    let number = |name: &str| name.split(['/', '-']).nth(1)?.parse().ok();
-    let names = branch
-        .storage
-        .list(FOLDER)
-        .await?
-        .unwrap_or_default()
-        .into_keys();
-    Ok(names
-        .filter(|name| !name.contains('#'))
-        .filter_map(|name| Some((number(&name)?, name)))
-        .collect())
 }

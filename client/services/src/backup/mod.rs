@@ -25,6 +25,7 @@ mod generations;
 mod history;
 #[cfg(feature = "server")]
 mod holds;
+mod key_files;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod keys;
@@ -40,6 +41,7 @@ mod remains;
 #[cfg(feature = "server")]
 mod restore;
 mod salvage;
+#[cfg(feature = "server")]
 mod scratch;
 #[cfg(feature = "server")]
 mod spare;
@@ -59,6 +61,8 @@ pub use create::{Created, Options, choose_cluster, create};
 #[doc(hidden)]
 pub use directory::DirectoryId;
 pub use generations::{Generation, Retention};
+#[doc(hidden)]
+pub use key_files::require_intact_keys;
 pub use location::Location;
 #[cfg(feature = "server")]
 pub use restore::{RestoreRequest, Restored, restore, restore_as_drill, restore_remains};

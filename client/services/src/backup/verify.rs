@@ -57,7 +57,7 @@ pub async fn verify(
     let verify = async {
         let mut verified = verify_files(location, &manifest, policy, progress).await?;
         verify_tail(location, &manifest, policy, &mut verified).await?;
-        super::keys::require_intact(location).await?;
+        super::key_files::require_intact_keys(location).await?;
         anyhow::Ok(verified)
     };
     let verified = Box::pin(verify).await;

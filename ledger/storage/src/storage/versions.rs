@@ -16,7 +16,7 @@ use bytes::Bytes;
 use candor_macros::compiled_once;
 
 use super::{Kind, Storage};
-use crate::bucket::LOCKED;
+use crate::LOCKED;
 #[cfg(feature = "s3")]
 use crate::{
     bucket::{NO_VERSION, NoVersionList},

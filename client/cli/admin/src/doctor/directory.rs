@@ -229,7 +229,7 @@ impl Directory {
         }
 
         stored::require_sound(&branch).await?;
-        stored::keys::require_intact(&branch).await?;
+        stored::require_intact_keys(&branch).await?;
         anyhow::ensure!(
             !self.has_recovery_key || stored::keys::are_stored(&branch).await?,
             "`{location}` lacks the keys"
