@@ -159,7 +159,7 @@ pub fn basis_of(judgement: &Judgement) -> Option<String> {
 
 impl Kind {
     /// All kinds, the most urgent first.
-    pub const ALL: [Self; 8] = [
+    pub const KNOWN: &[Self] = &[
         Self::CheckFailed,
         Self::Violation,
         Self::Fairness,
@@ -169,6 +169,24 @@ impl Kind {
         Self::Drift,
         Self::TrialUsed,
     ];
+
+    /// The kinds of version 0.5.0. Its length is a part of its type, so it cannot grow.
+    #[doc(hidden)]
+    pub const ALL: [Self; 7] = [
+        Self::CheckFailed,
+        Self::Violation,
+        Self::Fairness,
+        Self::Gap,
+        Self::RetentionFailed,
+        Self::ReviewDue,
+        Self::Drift,
+    ];
+
+    /// Returns the names of all kinds, for a message.
+    pub fn known_names() -> String {
+        let names: Vec<_> = Self::KNOWN.iter().map(|kind| kind.name()).collect();
+        names.join(", ")
+    }
 
     /// Returns the name in records, messages, metrics and URLs.
     pub fn name(self) -> &'static str {
@@ -186,7 +204,7 @@ impl Kind {
 
     /// Returns the kind with this name.
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.name() == name)
+        Self::KNOWN.iter().copied().find(|kind| kind.name() == name)
     }
 }
 

@@ -299,7 +299,7 @@ impl WebhookTable {
                 .iter()
                 .map(|name| parse_kind(name))
                 .collect::<anyhow::Result<_>>()?,
-            None => Kind::ALL.into(),
+            None => Kind::KNOWN.into(),
         };
         ensure!(
             !kinds.is_empty(),
@@ -321,7 +321,7 @@ impl WebhookTable {
 
 fn parse_kind(name: &str) -> anyhow::Result<Kind> {
     Kind::named(name).with_context(|| {
-        let known = Kind::ALL.map(Kind::name).join(", ");
+        let known = Kind::known_names();
         format!("unknown kind `{}`: expected one of {known}", escaped(name))
     })
 }

@@ -320,7 +320,7 @@ impl SectionValue for Alerts {
             let mut kinds = webhook.kinds.iter();
             if let Some(kind) = kinds.find(|kind| Kind::named(kind).is_none()) {
                 let kind = escaped(kind);
-                let known = Kind::ALL.map(Kind::name).join(", ");
+                let known = Kind::known_names();
                 return Err(format!("unknown kind `{kind}`: expected one of {known}"));
             }
         }
