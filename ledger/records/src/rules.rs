@@ -59,6 +59,10 @@ pub(crate) enum Rule {
     ThirdResults,
     /// A server that reports other weights than its route expects gives no "yes".
     OtherWeights,
+    /// A tool that runs after an override may carry out what the reviewer set aside.
+    ToolsAfterOverrides,
+    /// A decision's list of tools also concerns those that a model without a list requested.
+    DecisionListsTools,
 }
 
 impl Rule {
@@ -87,7 +91,9 @@ impl Rule {
             | Self::TrialsStayTrials
             | Self::FieldAliases
             | Self::ThirdResults
-            | Self::OtherWeights => Revision::V6,
+            | Self::OtherWeights
+            | Self::ToolsAfterOverrides
+            | Self::DecisionListsTools => Revision::V6,
         }
     }
 }

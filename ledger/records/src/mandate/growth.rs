@@ -48,6 +48,8 @@ pub struct GrowingCase {
     own_calls: OwnCalls,
     reviews: BTreeSet<Seq>,
     decisions: BTreeSet<Seq>,
+    /// Whether a review has set a result aside.
+    has_override: bool,
     /// Those that have an action. Each is judged with all that lies between two decisions.
     outcomes: BTreeSet<Seq>,
     /// The records before the first stop that state a later time. The last review decides on them.
@@ -81,7 +83,8 @@ pub struct Extension<'e> {
 
 impl GrowingCase {
     /// Returns `None` for a case that is always judged as a whole: one with a retraction, with a
-    /// decision on trial, or with a review that was recorded before its decision.
+    /// decision on trial, with a review that was recorded before its decision, or with a tool call
+    /// after the override of a decision.
     pub fn new(case: &Case<'_>, approvals: &Approvals) -> Option<Self> {
         let precedes_decision = |review: &Review<'_>| {
             let seq = review.record.entry.seq;
@@ -100,6 +103,9 @@ impl GrowingCase {
         let mut growing = Self::default();
         for record in &records {
             let (class, member) = classes.remove(&record.entry.seq)?;
+            if growing.may_ignore_override(*record) {
+                return None;
+            }
             let known = growing.classes.get(&class);
             if known.is_none_or(|known| class.is_required && known.are_all_after(member.occurred)) {
                 growing.kept.insert(record.entry.seq, record.entry.clone());
@@ -138,6 +144,9 @@ impl GrowingCase {
         let mut start = first_added;
         for record in added.iter().filter_map(Record::of) {
             let (class, member) = classes.remove(&record.entry.seq)?;
+            if self.may_ignore_override(record) {
+                return None;
+            }
             start = start.min(self.first_affected(&class, &member)?);
             self.index(record, class, member);
         }
@@ -183,8 +192,14 @@ impl GrowingCase {
         })
     }
 
+    /// Returns whether a record is a tool call on which any later outcome or review can act.
+    fn may_ignore_override(&self, record: Record<'_>) -> bool {
+        record.is_a(RecordKind::Tool) && self.has_override && !self.decisions.is_empty()
+    }
+
     fn index(&mut self, record: Record<'_>, class: Class, member: Member) {
         let seq = record.entry.seq;
+        self.has_override |= sets_result_aside(record);
         if record.is_a(RecordKind::Decision) {
             self.decisions.insert(seq);
         } else if outcome_action(record).is_some() || has_erasable_action(record) {
@@ -421,6 +436,15 @@ impl OwnCalls {
 fn needs_whole_case(entry: &Entry) -> bool {
     let is_trial = |record: Record<'_>| record.is_a(RecordKind::Decision) && record.is_trial();
     is_retraction(entry) || Record::of(entry).is_some_and(is_trial)
+}
+
+fn sets_result_aside(record: Record<'_>) -> bool {
+    let action = match Review::stated_in(record) {
+        Some(review) => review.action,
+        None if record.is_a(RecordKind::Review) => record.get(field::REVIEW_ACTION),
+        None => None,
+    };
+    action.is_some_and(|action| action.is_override() && action != ReviewAction::Stop)
 }
 
 fn may_have_repeats(records: &[Record<'_>]) -> bool {

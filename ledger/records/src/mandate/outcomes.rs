@@ -12,6 +12,7 @@ use super::interventions::{HALTED, words};
 use super::judgement::Answer::{self, No, NotEvidenced};
 use super::judgement::Finding;
 use super::judgement::Question::WithinBounds;
+use super::tools::is_output_schema;
 use super::uses::{ModelUse, all_deciders};
 use crate::label::Label;
 use crate::review::{Review, ReviewAction};
@@ -20,8 +21,10 @@ use crate::schema::{RecordKind, field};
 use crate::view::{Record, Revision, is_not_after, value_text};
 
 mod progress;
+mod tool_calls;
 
 use progress::Progress;
+use tool_calls::ToolCalls;
 
 /// The words of a result or an action that grants a request. Like the other lists, it applies only
 /// under a mandate that maps no outcomes.
@@ -75,15 +78,7 @@ pub(super) fn objections(
     }
 
     let deciders = all_deciders(uses);
-    let mut by_seq = BTreeMap::<Seq, Vec<_>>::new();
-    for review in reviews.iter().filter(|review| review.action.is_some()) {
-        // One that reached the ledger first takes effect with its decision.
-        let decided = review.decision.unwrap_or(review.record).entry.seq;
-        by_seq
-            .entry(decided.max(review.record.entry.seq))
-            .or_default()
-            .push(review);
-    }
+    let mut by_seq = by_effective_entry(reviews);
 
     let mut findings = Vec::new();
     // These end when an independent reviewer looks at the case again.
@@ -91,10 +86,22 @@ pub(super) fn objections(
     let mut rulings = Rulings::default();
     let mut last_change = Seq(0);
     let mut progress = Progress::new(None, needs_meaning);
+    let mut tools = ToolCalls::default();
     for record in records {
         let seq = record.entry.seq;
         if record.is_a(RecordKind::Outcome) && follows_result {
             progress.add_outcome(*record, rulings.latest(), interpreter.interpret(*record));
+            if let Some(review) = rulings.binding()
+                && progress.has_carried_out(review)
+            {
+                tools.obey(review);
+            }
+        } else if record.is_a(RecordKind::Tool) && revision.has(Rule::ToolsAfterOverrides) {
+            if let Some(review) = rulings.binding()
+                && !is_output_schema(*record, revision)
+            {
+                tools.add(*record, review, interpreter.interpret(*record));
+            }
         } else if record.is_a(RecordKind::Outcome) {
             findings.extend(
                 rulings
@@ -125,6 +132,7 @@ pub(super) fn objections(
             let standing = approvals.standing(Author::of(review.record), Role::Review, &deciders);
             if standing == Standing::Independent {
                 unreviewed.clear();
+                tools.review_again();
                 apply(&mut rulings.independent, review);
                 rulings.stated = None;
             } else {
@@ -140,8 +148,23 @@ pub(super) fn objections(
     }
 
     findings.extend(progress.finish());
+    findings.extend(tools.finish());
     findings.append(&mut unreviewed);
     findings
+}
+
+/// Groups the reviews that have an action by the entry with which they take effect.
+fn by_effective_entry<'r, 'e>(reviews: &'r [Review<'e>]) -> BTreeMap<Seq, Vec<&'r Review<'e>>> {
+    let mut by_seq = BTreeMap::<Seq, Vec<_>>::new();
+    for review in reviews.iter().filter(|review| review.action.is_some()) {
+        // One that reached the ledger first takes effect with its decision.
+        let decided = review.decision.unwrap_or(review.record).entry.seq;
+        by_seq
+            .entry(decided.max(review.record.entry.seq))
+            .or_default()
+            .push(review);
+    }
+    by_seq
 }
 
 impl<'r, 'e> Rulings<'r, 'e> {

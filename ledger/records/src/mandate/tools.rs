@@ -16,6 +16,7 @@ use super::judgement::{Answer, Finding};
 use super::phrases::join_list;
 use super::uses::ModelUse;
 use crate::action::{Observer, names_tool};
+use crate::rules::Rule;
 use crate::schema::{RecordKind, Status, field};
 use crate::view::{LATE_HOURS, Record, Revision};
 use crate::{copies, names};
@@ -187,6 +188,7 @@ pub(super) fn objections(
     let has_one_list = tools_by_approval.len() == 1 && possible_lists.is_empty();
     let only_list = tools_by_approval.keys().copied().find(|_| has_one_list);
     let fuller = fuller_records(&calls, revision);
+    let of_decisions = lists_of_decisions(uses, revision);
 
     let mut findings = Vec::new();
     for call in &calls {
@@ -215,6 +217,10 @@ pub(super) fn objections(
             if requester_terms.is_none_or(|(seq, _)| seq == *approval) {
                 findings.extend(judge_call(*call, *approval, tools, revision));
             }
+        }
+
+        if requester_terms.is_some_and(|(_, terms)| terms.tools.is_none()) {
+            findings.extend(judge_delegated_call(*call, &of_decisions, revision));
         }
 
         // What no version of a model may do is a violation, whichever one answered.
@@ -253,8 +259,40 @@ pub(super) fn objections(
     findings
 }
 
+fn lists_of_decisions<'a>(uses: &[ModelUse<'a>], revision: Revision) -> BTreeMap<Seq, &'a Tools> {
+    if !revision.has(Rule::DecisionListsTools) {
+        return BTreeMap::new();
+    }
+    uses.iter()
+        .filter(|model_use| model_use.record.is_a(RecordKind::Decision))
+        .filter_map(allowed_tools)
+        .collect()
+}
+
+/// Holds a call that a model without a list requested to the lists of the case's decisions.
+///
+/// That model may be the one on which the deciding agent runs, or another with tools of its own. No
+/// record says which, so a tool outside such a list is no violation.
+fn judge_delegated_call(
+    call: Record<'_>,
+    lists: &BTreeMap<Seq, &Tools>,
+    revision: Revision,
+) -> Option<Finding> {
+    let mut findings = lists
+        .iter()
+        .filter_map(|(approval, tools)| judge_call(call, *approval, tools, revision));
+    let mut finding = findings.next()?;
+    if finding.answer == No {
+        finding.answer = NotEvidenced;
+        finding
+            .reason
+            .push_str(", for a model whose own mandate lists no tools");
+    }
+    Some(finding)
+}
+
 /// Returns whether the proxy saw that a record's tool only gives the model's answer its structure.
-fn is_output_schema(record: Record<'_>, revision: Revision) -> bool {
+pub(super) fn is_output_schema(record: Record<'_>, revision: Revision) -> bool {
     revision >= Revision::V4
         && record.get(field::CANDOR_SCHEMA) == Some(true)
         && Observer::from_fields(&record.body.record) == Some(Observer::Proxy)

@@ -282,3 +282,62 @@ fn an_evaluation_that_failed_with_a_nan_is_recorded_as_failed() {
         No
     );
 }
+
+#[test]
+fn a_tool_after_an_override_is_no_yes_until_the_reviewer_is_seen_to_be_obeyed() {
+    let tool = |name: &str| json!({"kind": "tool", "by": "service", "tool": name});
+    let decided = decision("refund");
+    let overridden = review("anna", "override", Some("deny"));
+    let mapped = json!({"outcomes": {"refund": ["pay"], "deny": ["mail"]}});
+    let refused = with(&tool("pay"), json!({"status": "refused"}));
+
+    for (mandate, steps, expected) in [
+        (&json!({}), vec![tool("refund")], No),
+        (&json!({}), vec![tool("pay")], NotEvidenced),
+        (&json!({}), vec![refused], Yes),
+        (&json!({}), vec![tool("mail"), outcome("deny")], Yes),
+        (&json!({}), vec![outcome("deny"), tool("mail")], Yes),
+        (
+            &json!({}),
+            vec![tool("mail"), review("bo", "confirm", None)],
+            Yes,
+        ),
+        (&mapped, vec![tool("look"), tool("mail"), tool("look")], Yes),
+        (&mapped, vec![tool("look")], NotEvidenced),
+        (&mapped, vec![tool("pay"), tool("mail")], No),
+    ] {
+        let mut case = vec![&decided, &overridden];
+        case.extend(&steps);
+        let judgement = verdict(mandate, &case);
+        assert_eq!(judgement.governed(), expected, "{steps:?}: {judgement}");
+
+        let entries = under(mandate, &case);
+        let released = judged_under(Revision::V5, &entries, time("2026-12-01"));
+        assert_eq!(released.governed(), Yes, "{steps:?}: {released}");
+    }
+}
+
+#[test]
+fn an_agent_does_not_escape_its_list_of_tools_through_the_model_that_it_runs_on() {
+    let hosted = json!({"model": "hosted", "model_version": "4"});
+    let call = json!({"kind": "inference", "by": "service", "span_id": "s1"});
+    let call = with(&hosted, call);
+    let decided = decision("refund");
+
+    for (own_terms, name, expected) in [
+        (json!({}), "search", Yes),
+        (json!({}), "pay", NotEvidenced),
+        (json!({"tools": ["pay"]}), "pay", Yes),
+        (json!({"tools": ["search"]}), "pay", No),
+    ] {
+        let approval = json!({"kind": "model", "by": "risk", "event": "deployment_approved", "mandate": own_terms});
+        let approval = with(&hosted, approval);
+        let tool = json!({"kind": "tool", "by": "service", "tool": name, "parent_span_id": "s1"});
+        let case = [&approval, &call, &tool, &decided];
+        let mut entries = under(&json!({"tools": ["search"]}), &case);
+        entries[1].subject = Subject::parse("model:hosted/4").unwrap();
+
+        let judgement = judged_under(Revision::default(), &entries, time("2026-12-01"));
+        assert_eq!(judgement.governed(), expected, "{name}: {judgement}");
+    }
+}
