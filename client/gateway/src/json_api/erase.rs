@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::call::ApiCall;
+use super::entry_number::EntryNumber;
 use super::erasure_result::{Erasure, MAX_ITEMS};
 use super::operation::{ApiOperation, Declaration, ResponseBody};
 use super::problem::{Code, Problem};
@@ -156,9 +157,9 @@ struct CaseErasureRequest {
     #[schemars(length(min = 1, max = 16))]
     roles: Option<Vec<Name>>,
     /// The `entry` of each candidate to erase too.
-    include: Option<Vec<u64>>,
+    include: Option<Vec<EntryNumber>>,
     /// The `entry` of each candidate that is somebody else's. This is permanent.
-    exclude: Option<Vec<u64>>,
+    exclude: Option<Vec<EntryNumber>>,
     /// Whether to erase nothing, and return a preview.
     dry_run: Option<bool>,
 }
@@ -174,9 +175,9 @@ struct PersonErasureRequest {
     /// The person who approved it. The same applies.
     approver: RawName,
     /// The `entry` of each candidate to erase too.
-    include: Option<Vec<u64>>,
+    include: Option<Vec<EntryNumber>>,
     /// The `entry` of each candidate that is somebody else's. This is permanent.
-    exclude: Option<Vec<u64>>,
+    exclude: Option<Vec<EntryNumber>>,
     /// Whether to erase nothing, and return a preview.
     dry_run: Option<bool>,
 }
@@ -242,10 +243,10 @@ async fn erase_person(call: ApiCall, request: PersonErasureRequest) -> Result<Er
 }
 
 fn to_review(
-    include: Option<Vec<u64>>,
-    exclude: Option<Vec<u64>>,
+    include: Option<Vec<EntryNumber>>,
+    exclude: Option<Vec<EntryNumber>>,
 ) -> Result<CandidateReview, Problem> {
-    let entries = |list: Option<Vec<u64>>| list.into_iter().flatten().map(Seq);
+    let entries = |list: Option<Vec<EntryNumber>>| list.into_iter().flatten().map(Seq::from);
     CandidateReview::new(entries(include), entries(exclude))
         .map_err(|error| Problem::field(error.field, error.problem))
 }

@@ -24,6 +24,7 @@ use crate::proxy::body::discard;
 mod add;
 mod call;
 mod case;
+mod entry_number;
 mod erase;
 mod erasure_result;
 mod evidence;

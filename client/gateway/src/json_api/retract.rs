@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::call::ApiCall;
 use super::case::check_size;
+use super::entry_number::EntryNumber;
 use super::erasure_result::MAX_ITEMS;
 use super::operation::{ApiOperation, Declaration, ResponseBody};
 use super::problem::{Code, Problem};
@@ -42,7 +43,7 @@ struct RetractionRequest {
     /// The `entry` of each record to retract. Without this, the whole case, with its reviews and
     /// outcomes.
     #[schemars(length(min = 1, max = "MAX_ITEMS"))]
-    entries: Option<Vec<u64>>,
+    entries: Option<Vec<EntryNumber>>,
     /// Whether to retract nothing, and return a preview.
     dry_run: Option<bool>,
 }
@@ -75,7 +76,7 @@ async fn retract(call: ApiCall, request: RetractionRequest) -> Result<Retraction
     let target = match request.entries {
         None => RetractionTarget::Cases(vec![subject.to_string()]),
         Some(entries) if (1..=MAX_ITEMS).contains(&entries.len()) => {
-            RetractionTarget::Entries(entries.into_iter().map(Seq).collect())
+            RetractionTarget::Entries(entries.into_iter().map(Seq::from).collect())
         }
         Some(_) => {
             let problem = format!("expected 1 to {MAX_ITEMS} entries; omit it for the whole case");
