@@ -10,7 +10,7 @@ FROM (
     '"' || COALESCE(field(line, 'observed_model'), '') || '"' || COALESCE(field(line, 'candor_models'), '') AS answering
   FROM entries
   WHERE kind IN ('decision', 'inference') AND NOT retracted(seq) AND NOT is_copy(seq)
-    AND (model = $model OR strpos(line, as_stored($model)) > 0)
+    AND (model IN ($model, as_stored($model)) OR strpos(line, as_stored($model)) > 0)
     AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
 ) AS uses
 WHERE (model IN ($model, as_stored($model))

@@ -138,6 +138,8 @@ def calls(rng):
             call |= {"served_from": "semantic", "semantic_result": "served", "cost_saved": 0.5}
         elif at % 10 == 1:
             call |= {"semantic_role": "judge", "parent_span_id": f"{at:016x}", "workflow": "judge"}
+        if at % 7 == 1:
+            call["candor_uncached"] = "revoked"
         if at % 2:
             call["occurred"] = f"2024-02-01T{at % 5:02}:30:00.000{at:03}Z"
         yield call
@@ -152,8 +154,18 @@ def decisions(rng):
             "prediction": rng.choice(["1", "1.0", "true", "=declined"]),
             "confidence": rng.randrange(1_000) / 1_000,
             "occurred": f"2024-01-{at + 1:02}T00:30:00Z",
+            "latency_ms": rng.randrange(400),
             "explanation": "an erasable text",
         }
+
+
+def cache_and_hit(ledger):
+    """Uses the cache without a gateway, so that no call's record shows it."""
+    request = {"model": "helper", "messages": [{"role": "user", "content": "Hello"}]}
+    (ledger.folder / "request.json").write_text(json.dumps(request))
+    key = ["--request=request.json", "--model-version=1", "--hardware-class=cpu"]
+    ledger.candor("cache", "set", *key, "--ttl=1h", stdin="Hi")
+    ledger.candor("cache", "get", *key, "--wait=sealed")
 
 
 def record_history(ledger, seed):
@@ -175,6 +187,7 @@ def record_history(ledger, seed):
         ledger.candor("record", "retract", *entries, "--approver=anna", "--reason=wrong")
         ledger.add({"decision": case.id, **review} for case in cases for review in case.reviews)
         ledger.candor("erase", f"loan-{seed}", "--reason=gdpr-17", "--approver=dpo")
+        cache_and_hit(ledger)
         ledger.add_as_given("hold", action="set", approver="legal")
         ledger.add_as_given("decision", model="m", person=["p-9", "p-1"])
         check = {"fingerprint": "0" * 64, "semantic_result": "served"}

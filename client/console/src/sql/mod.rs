@@ -60,6 +60,9 @@ pub(crate) const VIEWS: [(&str, &str, &str); 8] = [
     ("tools", "tool", "Tool calls."),
 ];
 
+/// The definition of the view `sdk_cache`.
+pub(crate) const SDK_CACHE_SQL: &str = include_str!("sdk_cache.sql");
+
 /// The table with the `seq` of each entry in a [`Scope`].
 const SCOPE_TABLE: &str = "report_scope";
 

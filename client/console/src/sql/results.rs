@@ -12,7 +12,7 @@ use datafusion::common::JoinType;
 use datafusion::prelude::DataFrame;
 use tokio::task::block_in_place;
 
-use super::{SCOPE_TABLE, Tables, reads};
+use super::{SCOPE_TABLE, SDK_CACHE_SQL, Tables, reads};
 use crate::governance::{RequiredReview, ResultChange, StoredReview, Summaries, UnapprovedUse};
 use crate::numbering::Numbering;
 use crate::replica::rows::times;
@@ -75,7 +75,7 @@ impl Tables {
     }
 
     async fn load_sdk_cache(&self) -> anyhow::Result<()> {
-        let view = self.context().sql(include_str!("sdk_cache.sql")).await?;
+        let view = self.context().sql(SDK_CACHE_SQL).await?;
         self.context().register_table(SDK_CACHE, view.into_view())?;
         Ok(())
     }

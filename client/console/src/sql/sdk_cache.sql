@@ -19,4 +19,5 @@ WITH writes AS (
 SELECT seq, time, model, FALSE AS is_hit, tokens_input, tokens_output FROM writes WHERE model IS NOT NULL
 UNION ALL
 SELECT hit.seq, hit.time, results.model, TRUE, results.tokens_input, results.tokens_output
-FROM results JOIN hits AS hit ON hit.subject = results.subject LEFT ANTI JOIN recorded ON recorded.seq = hit.seq
+FROM results JOIN hits AS hit ON hit.subject = results.subject LEFT JOIN recorded ON recorded.seq = hit.seq
+WHERE recorded.seq IS NULL

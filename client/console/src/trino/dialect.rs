@@ -17,11 +17,7 @@ struct Translator<'p> {
 
 /// Returns a saved query with the values of its parameters, and with `seq` as a last column.
 pub(super) fn translate(query: SavedQuery, params: &[(String, String)]) -> anyhow::Result<String> {
-    let mut tokens = Tokenizer::new(&GenericDialect {}, query.sql)
-        .with_unescape(false)
-        .tokenize()?;
-    tokens.retain(|token| !matches!(token, Token::Whitespace(_)));
-    let texts: Vec<_> = tokens.iter().map(Token::to_string).collect();
+    let texts = tokenize(query.sql)?;
     let tokens: Vec<_> = texts.iter().map(String::as_str).collect();
 
     let from = outer_position(&tokens, "FROM").context("the query has no `FROM`")?;
@@ -33,6 +29,21 @@ pub(super) fn translate(query: SavedQuery, params: &[(String, String)]) -> anyho
         entry_of_row(query),
         translator.sequence(rest)?
     ))
+}
+
+/// Translates the definition of one of the console's views.
+pub(super) fn translate_view(sql: &str) -> anyhow::Result<String> {
+    let texts = tokenize(sql)?;
+    let tokens: Vec<_> = texts.iter().map(String::as_str).collect();
+    Translator { params: &[] }.sequence(&tokens)
+}
+
+fn tokenize(sql: &str) -> anyhow::Result<Vec<String>> {
+    let mut tokens = Tokenizer::new(&GenericDialect {}, sql)
+        .with_unescape(false)
+        .tokenize()?;
+    tokens.retain(|token| !matches!(token, Token::Whitespace(_)));
+    Ok(tokens.iter().map(Token::to_string).collect())
 }
 
 /// Returns the expression for the entry that a row is about. A total has none.
@@ -47,7 +58,8 @@ fn entry_of_row(query: SavedQuery) -> &'static str {
         | "semantic-blocks"
         | "without-policy" => "seq",
         "anomalies" | "overrides" | "person" => "e.seq",
-        "retractions" | "waiting-for-review" => "r.seq",
+        "waiting-for-review" => "r.seq",
+        "retractions" => "MAX(r.seq)",
         "drill" => "MIN(seq)",
         "erased" => "MAX(seq)",
         _ => "CAST(NULL AS bigint)",
@@ -98,6 +110,7 @@ impl Translator<'_> {
             ["CAST", "(", time, "AS", "TIMESTAMPTZ", ")", rest @ ..] => {
                 (timestamp(&self.single(time)?), rest)
             }
+            ["BIGINT", "UNSIGNED", rest @ ..] => ("BIGINT".to_owned(), rest),
             ["INTERVAL", interval, rest @ ..] => {
                 let parts = interval.trim_matches('\'').split_once(' ');
                 let (count, unit) = parts.context("an interval has no unit")?;
@@ -160,9 +173,14 @@ impl Translator<'_> {
                 format!("arrays_overlap(split(persons, ' '), split({pseudonyms}, ','))")
             }
             ("field", ["line", ",", name]) if name.starts_with('\'') && !name.contains('.') => {
-                let field = format!("line, '$.body.record.{}'", name.trim_matches('\''));
+                let name = name.trim_matches('\'');
+                let field = format!("line, '$.body.record.{name}'");
                 let nested = format!("NULLIF(json_format(json_extract({field})), 'null')");
-                format!("COALESCE(json_extract_scalar({field}), {nested})")
+                let of_write = format!(
+                    "IF(json_extract_scalar(line, '$.op') = 'cache.write', \
+                     json_extract_scalar(line, '$.body.{name}'))"
+                );
+                format!("COALESCE(json_extract_scalar({field}), {nested}, {of_write})")
             }
             ("is_copy", [table @ .., "seq"]) => format!("{}is_copy", table.concat()),
             ("is_trial", [.., "environment"]) => {

@@ -14,8 +14,8 @@ use super::dialect::{self, literal, timestamp};
 use crate::publish::manifest::Manifest;
 use crate::publish::store::{LAYOUT, MANIFESTS, relative_path};
 use crate::publish::tables::{Table, questions};
-use crate::sql::VIEWS;
 use crate::sql::saved::SavedQuery;
+use crate::sql::{SDK_CACHE_SQL, VIEWS};
 
 pub(super) const SHOW_MANIFESTS: &str = "SHOW CREATE TABLE stored_manifests";
 
@@ -141,6 +141,10 @@ impl Published {
             tables.push((format!("current_{name}"), rows));
         }
         tables.extend(console_tables()?);
+        // Its joins hold only within one ledger, so it is no view.
+        let sdk_cache = dialect::translate_view(SDK_CACHE_SQL)?;
+        tables.push(("ledger".to_owned(), "SELECT * FROM entries".to_owned()));
+        tables.push(("sdk_cache".to_owned(), sdk_cache));
 
         // Trino analyses every clause, so leave out those that nothing names.
         let mut named: BTreeSet<_> = words(&select).collect();
