@@ -27,6 +27,8 @@ type Digest = [u8; 32];
 pub struct Answers {
     /// As [`Client::recipients`] lists them. The words of a revoked output count as revoked everywhere.
     pub deliveries: Vec<Delivery>,
+    /// See [`crate::Revocations::is_of_gateway`].
+    pub is_of_gateway: bool,
     fingerprint: Fingerprint,
     /// Whether related prompts have answers that agree in meaning, whatever their words.
     is_semantic: bool,
@@ -44,6 +46,7 @@ impl Answers {
         let found = client.find_recipients(fingerprint).await?;
         let mut answers = Self {
             deliveries: found.deliveries,
+            is_of_gateway: found.is_of_gateway,
             fingerprint,
             is_semantic: found.is_semantic,
             words: BTreeMap::new(),

@@ -15,6 +15,7 @@ use candor_records::schema::{RecordKind, field};
 use candor_records::transcript::role;
 use candor_records::view::Record;
 
+use super::related::is_of_gateway;
 use super::words::trace_of;
 use crate::client::Client;
 use crate::error::Error;
@@ -99,6 +100,7 @@ pub(super) struct Recipients {
     /// For each output, some records of calls that have kept it as their answer.
     pub(super) copies: BTreeMap<Output, Vec<Entry>>,
     pub(super) is_semantic: bool,
+    pub(super) is_of_gateway: bool,
 }
 
 impl Recipients {
@@ -283,6 +285,7 @@ impl Client {
             deliveries: Vec::new(),
             copies: BTreeMap::new(),
             is_semantic: own.writes().any(|(_, write)| is_semantic(write)),
+            is_of_gateway: is_of_gateway(&own),
         };
         let mut results = self.related(&own).await?;
         results.push((fingerprint, Some(own)));

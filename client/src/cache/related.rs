@@ -24,6 +24,14 @@ use crate::response::trail::AuditTrail;
 /// The lifecycles that are read at once.
 const READS_MAX: usize = 16;
 
+/// Returns whether a gateway has cached a result. The same request of another caller then has a
+/// fingerprint of its own, to which nothing leads.
+pub(super) fn is_of_gateway(trail: &AuditTrail) -> bool {
+    trail
+        .newest_write()
+        .is_some_and(|(_, write)| !forms::others(&write.fields).is_empty())
+}
+
 impl Client {
     /// Returns a fingerprint's lifecycle, or `None` if it has no result.
     pub(crate) async fn result_trail(
@@ -78,10 +86,12 @@ impl Client {
     /// Returns the generations of a result's model version, if a gateway has cached it.
     async fn gateway_generations(&self, own: &AuditTrail) -> Result<Vec<String>, Error> {
         let fields = own.newest_write().map(|(_, write)| &write.fields);
-        let of_gateway = fields.filter(|fields| !forms::others(fields).is_empty());
-        let Some(mut model) = of_gateway.and_then(rules::model_of) else {
+        let Some(mut model) = fields.and_then(rules::model_of) else {
             return Ok(Vec::new());
         };
+        if !is_of_gateway(own) {
+            return Ok(Vec::new());
+        }
 
         if let Some((version, number)) = model.version.rsplit_once('+')
             && number.parse::<u32>().is_ok()

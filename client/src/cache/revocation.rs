@@ -28,6 +28,9 @@ pub struct Revocations {
     pub related: Vec<Revoked>,
     /// Why related results may be left. Repeating the call changes them.
     pub failure: Option<Error>,
+    /// Whether the result is known to be a gateway's. Its callers with other API keys have caches of
+    /// their own, unless the route shares one, and the change does not reach those.
+    pub is_of_gateway: bool,
 }
 
 /// A revocation or a reinstatement.
@@ -157,10 +160,12 @@ impl Client {
 
         let mut related = Vec::new();
         let mut own = None;
+        let mut is_of_gateway = false;
         let spread = async {
             let Some(trail) = self.result_trail(fingerprint).await? else {
                 return Ok(());
             };
+            is_of_gateway = super::related::is_of_gateway(&trail);
             let latest = latest_change(&trail, output);
             own = latest
                 .filter(|event| event.entry.op() == request.op)
@@ -185,6 +190,7 @@ impl Client {
             requested,
             related,
             failure,
+            is_of_gateway,
         })
     }
 

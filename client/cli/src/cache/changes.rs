@@ -153,6 +153,12 @@ fn revoke_or_reinstate(
             ("reinstated", changes.await?)
         };
         print_changes(action, &changes, output)?;
+        if is_revocation && changes.is_of_gateway {
+            eprintln!(
+                "note: callers with another API key have a cache of their own, unless the route \
+                 shares one. To end its answers too, retire the model's version"
+            );
+        }
 
         let problem = "the same answer may remain under other fingerprints";
         match changes.failure {

@@ -46,6 +46,13 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         Ok((fingerprint, Answers::read(&client, fingerprint).await?))
     })?;
 
+    if answers.is_of_gateway {
+        eprintln!(
+            "note: callers with another API key have a cache of their own, unless the route shares \
+             one, and are not listed"
+        );
+    }
+
     let mut deliveries = answers.deliveries.clone();
     let mut summary = headlines(&answers);
     if let Some(version) = args.of_version {

@@ -382,11 +382,16 @@ pub(super) async fn revoke(
             0 => String::new(),
             count => format!(" So are its copies under other fingerprints: {count}."),
         };
-        let text = format!(
+        let mut text = format!(
             "The answer is revoked, and will not be served again.{others} Recorded in entry {}, \
              by {}. Those who were served it are not notified.",
             entry.seq, entry.actor
         );
+        if revoked.is_of_gateway {
+            text.push_str(
+                " Callers with another API key may have a cache of their own, which is unchanged.",
+            );
+        }
         Ok(match revoked.failure {
             None => Outcome::new(Status::Ok, text),
             Some(error) => Outcome::new(
