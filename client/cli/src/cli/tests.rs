@@ -25,6 +25,10 @@ The flags of reports, findings, SQL, retention and settings are on [a page of th
 /// An option is described only once if this many commands have it with the same description.
 const SHARED_BY_MIN: usize = 10;
 
+/// The shared options that most commands have.
+const CONNECTION_OPTIONS: &str = "`--config <FILE>`, `--timeout <DURATION>`, `--ca <FILE>`, \
+`--certificate <FILE>`, `--certificate-key <FILE>`";
+
 /// Wraps the preformatted text after each command's help in a Markdown code block.
 fn fence_after_help(mut command: Command) -> Command {
     if let Some(text) = command.get_after_long_help().or(command.get_after_help()) {
@@ -52,8 +56,9 @@ fn list_shared_options_once(lines: &[&str]) -> String {
                 .iter()
                 .map(|line| line.split('`').nth(1).unwrap())
                 .collect();
-            let names = names.join("`, `");
-            page.push(format!("* [Shared options](#shared-options): `{names}`"));
+            let names = format!("`{}`", names.join("`, `"));
+            let names = names.replace(CONNECTION_OPTIONS, "those for the connection");
+            page.push(format!("* [Shared options](#shared-options): {names}"));
         } else {
             page.push(run.join("\n"));
         }
@@ -62,7 +67,23 @@ fn list_shared_options_once(lines: &[&str]) -> String {
     let page = page.join("\n");
     let descriptions: Vec<&str> = shared.keys().copied().collect();
     let descriptions = descriptions.join("\n");
-    format!("{page}\n\n## Shared options\n\n{descriptions}\n")
+    let connection = format!("The options for the connection are {CONNECTION_OPTIONS}.");
+    format!("{page}\n\n## Shared options\n\n{connection}\n\n{descriptions}\n")
+}
+
+/// Keeps only the program's own list of commands. A group's commands follow it directly, and each
+/// begins with the sentence that its list would repeat.
+fn without_lists_of_groups(page: &str) -> String {
+    let heading = "**Subcommands:**\n\n";
+    let (start, rest) = page.split_once(heading).unwrap();
+    let mut parts = rest.split(heading);
+
+    let mut page = format!("{start}{heading}{}", parts.next().unwrap());
+    for part in parts {
+        let (_list, after) = part.split_once("\n\n").unwrap();
+        page.push_str(after);
+    }
+    page
 }
 
 /// Moves the exit statuses that all verifying commands repeat to a section of their own.
@@ -101,6 +122,7 @@ fn the_reference_page_is_up_to_date() {
         .fold(body, |body, name| {
             body.replace(&format!("\n       {name} <COMMAND>"), "")
         });
+    let body = without_lists_of_groups(&body);
     let lines: Vec<&str> = body.trim_end().lines().map(str::trim_end).collect();
     let body = list_exit_statuses_once(&list_shared_options_once(&lines));
     let page = format!("{HEADER}{}", refer_to_the_auditors_page(&body));
