@@ -355,7 +355,7 @@ tests:
           - exp_labels: {severity: warning, tenant: stuck}
             exp_annotations:
               summary: The console of stuck may be missing findings
-              description: "Its overview and its log name the task that fails, or why the replica is behind."
+              description: "Its inbox and its log name the task that fails, or why the replica is behind."
 
   - name: a gateway that stops recording is critical, one that waits out an election is not
     interval: 1m

@@ -379,7 +379,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The console of {{ $labels.tenant }} may be missing findings"
-          description: "Its overview and its log name the task that fails, or why the replica is behind."
+          description: "Its inbox and its log name the task that fails, or why the replica is behind."
 
       - alert: CandorConsoleDown
         expr: up{job="candor-console"} == 0
