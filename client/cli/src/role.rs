@@ -19,8 +19,8 @@ use crate::common::session::{self, Connection};
 /// Name who may approve, evaluate, review, resolve, retract and lift holds.
 ///
 /// Roles are recorded in the ledger, and apply from then on. Once a role has been granted to
-/// anybody, only its holders have that duty. A change needs a token of the tenant with the right
-/// `write`, and either the role `administer` or the right `admin`.
+/// anybody but an invited colleague, only its holders have that duty. A change needs a token of the
+/// tenant with the right `write`, and either the role `administer` or the right `admin`.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:

@@ -38,8 +38,8 @@ pub(crate) struct TokenArgs {
     /// Actor name recorded in every entry that the token creates.
     #[arg(long)]
     actor: String,
-    /// Comma-separated rights: read, append, write, audit, audit-all, operate, metrics, backup,
-    /// anchor, gateway, entries, admin, sign-in.
+    /// Comma-separated rights: read, append, invalidate, write, audit, audit-all, operate, metrics,
+    /// backup, anchor, gateway, entries, admin, sign-in.
     /// No right implies another.
     #[arg(long, default_value = "read,write")]
     rights: String,

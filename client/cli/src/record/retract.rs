@@ -28,8 +28,8 @@ use crate::common::time_zone;
 /// verdict turns green by it. The right records can then be added. Contents are not erased. Model
 /// events and legal holds cannot be retracted, and neither can a retraction.
 ///
-/// It needs the right `write`, and the role `retract` if the tenant has roles. If it is interrupted,
-/// run it again.
+/// It needs the right `write`, and the role `retract` once that has been granted. If it is
+/// interrupted, run it again.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
