@@ -501,7 +501,7 @@ impl Client {
         };
         let session = late.get(field::CONVERSATION);
         let persons = tenant::persons(late.entry);
-        if trail.hold().is_some() || self.awaits_hold(subject, session, &persons).await? {
+        if request.is_blocked_in(&trail) || self.awaits_hold(subject, session, &persons).await? {
             return Ok(());
         }
 

@@ -24,6 +24,7 @@ use crate::record::search::NextPage;
 use crate::request::options::{ChangeOptions, WaitFor};
 use crate::request::record::{NewRecord, Search};
 use crate::response::recorded::Recorded;
+use crate::response::trail::AuditTrail;
 
 /// The start of a target that is a decision. A target without such a prefix is a person's pseudonym.
 const DECISION_PREFIX: &str = "decision:";
@@ -171,6 +172,12 @@ impl ErasureRequest {
     /// Returns whether it spares the records that name somebody else.
     pub(crate) fn is_about_a_person(&self) -> bool {
         !self.target.starts_with(DECISION_PREFIX)
+    }
+
+    /// Returns whether a case is held, or was when the request was made. Lifting a hold erases
+    /// nothing, so somebody has to repeat such a request.
+    pub(crate) fn is_blocked_in(&self, case: &AuditTrail) -> bool {
+        case.hold().is_some() || case.was_held_at(self.seq)
     }
 
     /// Returns the first page of the search for all requests, newest first. It also finds

@@ -155,7 +155,7 @@ impl ErasureGuard {
     }
 
     /// Returns the roles of a record's contents that were erased: an empty list for all of them,
-    /// and `None` if no request covers the record or a legal hold protects it.
+    /// and `None` if no request covers the record or a legal hold has blocked it.
     ///
     /// # Errors
     /// See [`Error`].
@@ -164,14 +164,15 @@ impl ErasureGuard {
         &mut self,
         record: &WaitingRecord,
     ) -> Result<Option<Vec<String>>, Error> {
-        let requests = self.covering(record);
+        let mut requests = self.covering(record);
         if requests.is_empty() {
             return Ok(None);
         }
 
         let trail = self.client.trail_or_empty(&record.subject).await?;
+        requests.retain(|request| !request.is_blocked_in(&trail));
         let session = record.session.as_deref();
-        if trail.hold().is_some()
+        if requests.is_empty()
             || self
                 .client
                 .awaits_hold(&record.subject, session, &record.persons)

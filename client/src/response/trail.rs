@@ -58,21 +58,13 @@ impl AuditTrail {
     /// Returns the record that placed this subject under legal hold, unless a later one lifted it.
     /// Contents under a hold must not be erased.
     pub fn hold(&self) -> Option<&TrailEntry> {
-        let is_hold = |event: &&TrailEntry| match &event.entry.body {
-            Body::RecordAdd(record) => record.kind == RecordKind::Hold,
-            _ => false,
-        };
-        let last = self.entries.iter().rev().find(is_hold)?;
-        let Body::RecordAdd(record) = &last.entry.body else {
-            return None;
-        };
+        standing_hold(&self.entries)
+    }
 
-        let action = field::HOLD_ACTION.read(&record.record);
-        if action == Some(HoldAction::Lift) {
-            None
-        } else {
-            Some(last)
-        }
+    /// Returns whether the subject was under legal hold when this entry was written.
+    pub(crate) fn was_held_at(&self, seq: Seq) -> bool {
+        let earlier = self.entries.iter().filter(|event| event.entry.seq < seq);
+        standing_hold(earlier).is_some()
     }
 
     /// Returns the model events that are irregular, such as a deployment without an approval, each
@@ -217,4 +209,18 @@ impl AuditTrail {
         let event = self.entries.iter().rev().find(writes_value)?;
         Some(event.entry.seq)
     }
+}
+
+/// Returns the last of these entries that is a hold, unless it lifts one.
+fn standing_hold<'t>(entries: impl IntoIterator<Item = &'t TrailEntry>) -> Option<&'t TrailEntry> {
+    let mut standing = None;
+    for event in entries {
+        if let Body::RecordAdd(record) = &event.entry.body
+            && record.kind == RecordKind::Hold
+        {
+            let is_lifted = field::HOLD_ACTION.read(&record.record) == Some(HoldAction::Lift);
+            standing = (!is_lifted).then_some(event);
+        }
+    }
+    standing
 }

@@ -214,6 +214,37 @@ async fn a_link_that_waited_during_an_erasure_erases_its_decision() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_journal_carries_out_no_blocked_request_once_the_hold_is_lifted() {
+    let (_cluster, officer) = start().await;
+    let loan = case("loan");
+    let added = add(&officer, "loan", json!({ "person": "c-7" })).await;
+    let stated = record(
+        "loan",
+        "decision",
+        &json!({ "model": "m", "person": "c-7" }),
+    );
+    let waiting = WaitingRecord::new(&stated, Micros(0));
+
+    officer.set_hold(&loan, "legal", None).await.unwrap();
+    erase(&officer, ErasureTarget::Person("c-7")).await.unwrap();
+    officer.lift_hold(&loan, "legal", None).await.unwrap();
+
+    let mut guard = ErasureGuard::new(officer.clone());
+    guard.watch(waiting.clone(), added.seq());
+    guard.settle().await.unwrap();
+    officer.read_content(added.seq(), "input").await.unwrap();
+    assert_eq!(guard.erased_roles(&waiting).await.unwrap(), None);
+
+    erase(&officer, ErasureTarget::Person("c-7")).await.unwrap();
+    let mut guard = ErasureGuard::new(officer.clone());
+    guard.refresh(Micros(0)).await.unwrap();
+    assert_eq!(
+        guard.erased_roles(&waiting).await.unwrap(),
+        Some(Vec::new())
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_case_that_an_earlier_gateway_merged_is_erased_up_to_its_fork() {
     let (_cluster, officer) = start().await;
     let mark = |number: u64| format!("{number:016x}");
