@@ -18,6 +18,7 @@ use crate::label::Label;
 use crate::review::{Review, ReviewAction};
 use crate::rules::Rule;
 use crate::schema::{RecordKind, field};
+use crate::trials::outcome_action;
 use crate::view::{Record, Revision, is_not_after, value_text};
 
 mod progress;
@@ -92,7 +93,8 @@ pub(super) fn objections(
         if record.is_a(RecordKind::Outcome) && follows_result {
             progress.add_outcome(*record, rulings.latest(), interpreter.interpret(*record));
             if let Some(review) = rulings.binding()
-                && progress.has_carried_out(review)
+                && (progress.has_carried_out(review)
+                    || outcome_action(*record).is_some_and(|action| respects(&action, review)))
             {
                 tools.obey(review);
             }
@@ -295,9 +297,9 @@ fn contradiction(action: &str, review: &Review<'_>) -> Option<Answer> {
     (is_named(&former) || is_opposite).then_some(NotEvidenced)
 }
 
-/// Returns whether the default words say that nothing was carried out.
-fn is_halted(action: &Label<'_>) -> bool {
-    has_any(&words(action.as_str()), &HALTED)
+/// Returns whether a reviewer named no result, and the default words say that none was carried out.
+fn respects(action: &Label<'_>, review: &Review<'_>) -> bool {
+    standing_result(review).is_none() && has_any(&words(action.as_str()), &HALTED)
 }
 
 /// Returns `None` unless the words clearly grant or refuse.

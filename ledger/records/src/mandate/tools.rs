@@ -286,7 +286,7 @@ fn judge_delegated_call(
         finding.answer = NotEvidenced;
         finding
             .reason
-            .push_str(", for a model whose own mandate lists no tools");
+            .push_str(", for a model whose own mandate has no list of tools");
     }
     Some(finding)
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use candor_ledger::ids::Seq;
 
-use super::{against_review, agrees, contradiction, describe, is_halted, standing_result};
+use super::{against_review, agrees, contradiction, describe, respects, standing_result};
 use crate::label::Label;
 use crate::mandate::interpretation::Interpretation;
 use crate::mandate::judgement::Answer::{No, NotEvidenced};
@@ -134,9 +134,7 @@ impl<'e> Progress<'e> {
         } else if let Some(review) = ruling
             && !interpretation.is_known()
         {
-            // A reviewer who named no result wanted nothing to be carried out.
-            let is_respected = standing.is_none() && is_halted(&action);
-            if change.is_some() && !is_respected && !is_observation(outcome) {
+            if change.is_some() && !respects(&action, review) && !is_observation(outcome) {
                 self.add_unexplained(outcome, review);
             } else if contradiction(action.as_str(), review).is_some() {
                 let doubt = against_review(outcome, action.as_str(), review, NotEvidenced);

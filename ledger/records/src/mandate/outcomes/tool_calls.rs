@@ -4,7 +4,7 @@
 
 use candor_ledger::ids::Seq;
 
-use super::describe;
+use super::{describe, respects};
 use crate::label::Label;
 use crate::mandate::interpretation::Interpretation;
 use crate::mandate::judgement::Answer::{No, NotEvidenced};
@@ -20,7 +20,7 @@ pub(super) struct ToolCalls {
     violations: Vec<Finding>,
     /// The objections to tools of unknown meaning.
     unexplained: Vec<Finding>,
-    /// The review whose result an outcome or a tool has carried out.
+    /// The review that an outcome or a tool has carried out.
     obeyed: Option<Seq>,
 }
 
@@ -65,13 +65,19 @@ impl ToolCalls {
             } else {
                 self.violations.push(object(No, problem));
             }
-        } else if result.is_some() && self.obeyed != Some(review.record.entry.seq) {
-            let problem = format!("then the tool `{name}` ran, and no outcome shows that result");
+        } else if respects(&name, review) {
+            self.obey(review);
+        } else if self.obeyed != Some(review.record.entry.seq) {
+            let missing = match result {
+                Some(_) => "that result",
+                None => "that the decision was undone",
+            };
+            let problem = format!("then the tool `{name}` ran, and no outcome shows {missing}");
             self.unexplained.push(object(NotEvidenced, problem));
         }
     }
 
-    /// Notes that a review's result was carried out, which explains the other tools too.
+    /// Notes that a review was carried out, which explains the other tools too.
     pub(super) fn obey(&mut self, review: &Review<'_>) {
         self.obeyed = Some(review.record.entry.seq);
         self.unexplained.clear();

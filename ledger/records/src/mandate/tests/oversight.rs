@@ -315,6 +315,18 @@ fn a_tool_after_an_override_is_no_yes_until_the_reviewer_is_seen_to_be_obeyed() 
         let released = judged_under(Revision::V5, &entries, time("2026-12-01"));
         assert_eq!(released.governed(), Yes, "{steps:?}: {released}");
     }
+
+    let reversed = review("anna", "reverse", None);
+    for (steps, expected) in [
+        (vec![tool("pay")], NotEvidenced),
+        (vec![tool("undo"), outcome("cancelled")], Yes),
+        (vec![tool("undo"), review("bo", "confirm", None)], Yes),
+    ] {
+        let mut case = vec![&decided, &reversed];
+        case.extend(&steps);
+        let judgement = verdict(&json!({}), &case);
+        assert_eq!(judgement.governed(), expected, "{steps:?}: {judgement}");
+    }
 }
 
 #[test]
