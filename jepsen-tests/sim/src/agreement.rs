@@ -24,7 +24,10 @@ pub(crate) struct LedgerAgreement {
 #[derive(Clone, Debug, Default)]
 struct Cursor {
     file: String,
+    /// The start of `last`.
     offset: u64,
+    /// The last line that was read from the file, with its newline.
+    last: Vec<u8>,
     seq: usize,
 }
 
@@ -52,18 +55,22 @@ impl LedgerAgreement {
             if name != cursor.file {
                 cursor.file.clone_from(&name);
                 cursor.offset = 0;
+                cursor.last.clear();
             }
 
             let file = disk.open(&name, OpenMode::Read)?;
-            let len = file.len()?;
-            if len < cursor.offset {
-                // A snapshot installation truncated the file. Start over next time.
-                return Ok(());
+            let len = file.len()?.saturating_sub(cursor.offset);
+            let mut bytes = vec![0; usize::try_from(len)?];
+            if len > 0 {
+                file.read_exact_at(&mut bytes, cursor.offset)?;
             }
 
-            let mut bytes = vec![0; usize::try_from(len - cursor.offset)?];
-            file.read_exact_at(&mut bytes, cursor.offset)?;
-            for line in complete_lines(&bytes) {
+            // A snapshot may have truncated the file, or replaced it with one that has shorter
+            // stubs. Then start over next time.
+            let Some(added) = bytes.strip_prefix(cursor.last.as_slice()) else {
+                return Ok(());
+            };
+            for line in complete_lines(added) {
                 let (_, head) = hashes_of(line);
                 let digest = head.0;
                 match self.entries.get(cursor.seq) {
@@ -77,7 +84,8 @@ impl LedgerAgreement {
                 }
 
                 cursor.seq += 1;
-                cursor.offset += u64::try_from(line.len() + 1)?;
+                cursor.offset += u64::try_from(cursor.last.len())?;
+                cursor.last = [line, b"\n"].concat();
             }
         }
 

@@ -48,6 +48,8 @@ const EXIT_GRACE: Duration = Duration::from_secs(10);
 /// exits.
 const SYNC_ERROR: &str = "simulated sync error";
 const FULL_ERROR: &str = "no storage space";
+/// A node's message if a sync has failed in a background task. It exits at its next write.
+const EARLIER_ERROR: &str = "an earlier write to the ledger failed";
 /// A node's messages for corruption at startup that it cannot repair.
 const DAMAGE_ERRORS: [&str; 2] = ["is damaged", "no marker can be read"];
 /// The number of disk operations before a node's power is cut. Each command takes several.
@@ -405,6 +407,7 @@ impl Nemesis {
                 let after = self.rng.random_range(0..20);
                 if let Some(machine) = self.machines.get_mut(&node) {
                     machine.allow_exit(SYNC_ERROR, Duration::MAX);
+                    machine.allow_exit(EARLIER_ERROR, Duration::MAX);
                     machine.disk.fail_sync_after(after);
                     machine.sync_fails = true;
                 }
@@ -500,6 +503,7 @@ impl Nemesis {
             Kind::Sync => {
                 if let Some(machine) = self.machines.get_mut(&node) {
                     machine.allow_exit(SYNC_ERROR, self.now + EXIT_GRACE);
+                    machine.allow_exit(EARLIER_ERROR, self.now + EXIT_GRACE);
                     machine.disk.fail_sync_after(u64::MAX);
                     machine.sync_fails = false;
                 }
