@@ -13,6 +13,7 @@ use candor_ledger::ids::RequestId;
 use candor_macros::compiled_once;
 use candor_proto::{ErrorCode, cache_v1 as wire};
 use candor_records::privacy::encode_name;
+use tokio::time::{Instant, timeout_at};
 
 use crate::client::Client;
 use crate::error::Error;
@@ -131,22 +132,28 @@ impl Client {
         reason: &str,
         options: ChangeOptions,
     ) -> Result<Vec<Recorded>, Error> {
-        if !self.inner.fetch_register(None).await?.has_result_service() {
+        let deadline = self.inner.deadline(options.timeout);
+        let state = self.inner.fetch_register(Some(deadline)).await?;
+        if !state.has_result_service() {
             let problem = "cannot be reinstated in this ledger: upgrade its nodes, and run \
                            `candor cluster upgrade`";
             return Err(FieldError::new("model", problem).into());
         }
 
+        // All reads come first, so that a failed one never hides a change that was made.
         let model = encode(model);
+        let Ok(retired) = timeout_at(deadline, self.retired_generations(&model)).await else {
+            let last = "the model's history was not read in time".to_owned();
+            return Err(Error::Unavailable { last });
+        };
+
         let mut entries = Vec::new();
-        for number in 1.. {
-            let model = in_generation(&model, number);
-            let changes = self.model_changes(&model).await?;
-            match changes.last() {
-                Some(last) if last.from == last.to => {}
-                Some(_) => entries.push(self.send_reinstatement(&model, reason, options).await?),
-                None => break,
-            }
+        for model in retired? {
+            let options = ChangeOptions {
+                timeout: Some(deadline.saturating_duration_since(Instant::now())),
+                ..options
+            };
+            entries.push(self.send_reinstatement(&model, reason, options).await?);
         }
 
         if entries.is_empty() {
@@ -154,6 +161,19 @@ impl Client {
             return Err(FieldError::new("model", problem).into());
         }
         Ok(entries)
+    }
+
+    async fn retired_generations(&self, model: &Model) -> Result<Vec<Model>, Error> {
+        let mut retired = Vec::new();
+        for number in 1.. {
+            let model = in_generation(model, number);
+            match self.model_changes(&model).await?.last() {
+                Some(last) if last.from == last.to => {}
+                Some(_) => retired.push(model),
+                None => break,
+            }
+        }
+        Ok(retired)
     }
 
     /// Supersedes all results of exactly this model version. That takes effect for every lookup at
