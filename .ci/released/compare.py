@@ -18,7 +18,7 @@ from .excuses import Excuse, load_excuses
 # Of these keys, only the presence and the type are compared: positions in the ledger, measured
 # times, and lengths that depend on either.
 VOLATILE_KEY = re.compile(
-    r"(\w+_)?(seq|size|time|at)|entry|retracted_entries|positions|lists|declaration|nonce|len"
+    r"(\w+_)?(seq|size|time|at)|as_of|entry|retracted_entries|positions|lists|declaration|nonce|len"
     r"|candor_read|(latency|ttft|first_chunk|duration|floor)_ms"
 )
 # A cause is a position if it is a number. Other causes are compared.
