@@ -4,7 +4,7 @@
 
 use candor_ledger::ids::Seq;
 
-use super::{describe, respects};
+use super::describe;
 use crate::label::Label;
 use crate::mandate::interpretation::Interpretation;
 use crate::mandate::judgement::Answer::{No, NotEvidenced};
@@ -65,8 +65,6 @@ impl ToolCalls {
             } else {
                 self.violations.push(object(No, problem));
             }
-        } else if respects(&name, review) {
-            self.obey(review);
         } else if self.obeyed != Some(review.record.entry.seq) {
             let missing = match result {
                 Some(_) => "that result",

@@ -319,6 +319,7 @@ fn a_tool_after_an_override_is_no_yes_until_the_reviewer_is_seen_to_be_obeyed() 
     let reversed = review("anna", "reverse", None);
     for (steps, expected) in [
         (vec![tool("pay")], NotEvidenced),
+        (vec![tool("pay"), tool("stop_timer")], NotEvidenced),
         (vec![tool("undo"), outcome("cancelled")], Yes),
         (vec![tool("undo"), review("bo", "confirm", None)], Yes),
     ] {
