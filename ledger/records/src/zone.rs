@@ -147,7 +147,7 @@ fn shift(time: Micros, offset: Offset) -> Micros {
     Micros(time.0.saturating_add_signed(micros))
 }
 
-#[cfg(all(test, feature = "files"))]
+#[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
 

@@ -84,7 +84,7 @@ pub struct Extension<'e> {
 impl GrowingCase {
     /// Returns `None` for a case that is always judged as a whole: one with a retraction, with a
     /// decision on trial, with a review that was recorded before its decision, or with a tool call
-    /// after the override of a decision.
+    /// after an override.
     pub fn new(case: &Case<'_>, approvals: &Approvals) -> Option<Self> {
         let precedes_decision = |review: &Review<'_>| {
             let seq = review.record.entry.seq;
@@ -194,7 +194,7 @@ impl GrowingCase {
 
     /// Returns whether a record is a tool call on which any later outcome or review can act.
     fn may_ignore_override(&self, record: Record<'_>) -> bool {
-        record.is_a(RecordKind::Tool) && self.has_override && !self.decisions.is_empty()
+        record.is_a(RecordKind::Tool) && self.has_override
     }
 
     fn index(&mut self, record: Record<'_>, class: Class, member: Member) {

@@ -1,4 +1,4 @@
-//! Judges the tools that ran after a reviewer had set a decision's result aside.
+//! Judges the tools that ran after a reviewer had set a model's result aside.
 //!
 //! An agent acts through its tools, so it can ignore a reviewer without recording any outcome.
 
@@ -32,12 +32,12 @@ impl ToolCalls {
         review: &Review<'_>,
         interpretation: Interpretation<'_>,
     ) {
-        let Some(set_aside) = review.before.as_ref() else {
-            return;
-        };
+        // A chat has no decision that names a result, but its answer can be overridden too.
+        let set_aside = review.before.as_ref();
         let result = review.result();
+        let is_unchanged = set_aside.is_some() && result.as_ref() == set_aside;
         let has_run = call.get(field::STATUS) != Some(Status::Refused);
-        if !has_run || !review.is_override() || result.as_ref() == Some(set_aside) {
+        if !has_run || !review.is_override() || is_unchanged {
             return;
         }
 
@@ -57,7 +57,7 @@ impl ToolCalls {
 
         if result.as_ref().is_some_and(carries_out) {
             self.obey(review);
-        } else if carries_out(set_aside) {
+        } else if let Some(set_aside) = set_aside.filter(|result| carries_out(result)) {
             // A person who does without the model can arrive at its result.
             let problem = format!("but the tool `{name}` carried out `{set_aside}`");
             if review.action == Some(ReviewAction::NotUse) && result.is_none() {

@@ -328,6 +328,20 @@ fn a_tool_after_an_override_is_no_yes_until_the_reviewer_is_seen_to_be_obeyed() 
         let judgement = verdict(&json!({}), &case);
         assert_eq!(judgement.governed(), expected, "{steps:?}: {judgement}");
     }
+
+    let chat = json!({"kind": "inference", "by": "service", "model": "m", "model_version": "1"});
+    for (steps, expected) in [
+        (vec![], Yes),
+        (vec![tool("pay")], NotEvidenced),
+        (vec![tool("deny"), tool("mail")], Yes),
+        (vec![tool("mail"), outcome("deny")], Yes),
+        (vec![tool("mail"), review("bo", "confirm", None)], Yes),
+    ] {
+        let mut case = vec![&chat, &overridden];
+        case.extend(&steps);
+        let judgement = verdict(&json!({}), &case);
+        assert_eq!(judgement.governed(), expected, "{steps:?}: {judgement}");
+    }
 }
 
 #[test]
