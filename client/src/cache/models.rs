@@ -74,6 +74,12 @@ impl Client {
         let counts = self.count_results(&from.name).await?;
         let count = |model: &Model| Some(counts.as_ref()?.get(model).copied().unwrap_or(0));
 
+        // All reads come first, so that a failed one never hides a change that was made.
+        let mut alternatives = counts.clone().unwrap_or_default();
+        if counts.is_some() && alternatives.is_empty() {
+            alternatives = self.count_results("").await?.unwrap_or_default();
+        }
+
         let mut entries = Vec::new();
         let mut ended = counts.as_ref().map(|_| 0);
         let mut refusal = None;
@@ -103,12 +109,8 @@ impl Client {
             return Err(refusal.expect("invariant: a version is its own first generation"));
         };
 
-        let mut alternatives = BTreeMap::new();
-        if ended == Some(0) {
-            alternatives = counts.unwrap_or_default();
-            if alternatives.is_empty() {
-                alternatives = self.count_results("").await?.unwrap_or_default();
-            }
+        if ended != Some(0) {
+            alternatives.clear();
         }
         Ok(Retirement {
             recorded,
