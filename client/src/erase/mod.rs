@@ -501,7 +501,8 @@ impl Client {
         };
         let session = late.get(field::CONVERSATION);
         let persons = tenant::persons(late.entry);
-        if request.is_blocked_in(&trail) || self.awaits_hold(subject, session, &persons).await? {
+        let awaits_hold = self.awaits_hold(subject, session, &persons, request.seq);
+        if request.is_blocked_in(&trail) || awaits_hold.await? {
             return Ok(());
         }
 

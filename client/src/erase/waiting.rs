@@ -164,20 +164,23 @@ impl ErasureGuard {
         &mut self,
         record: &WaitingRecord,
     ) -> Result<Option<Vec<String>>, Error> {
-        let mut requests = self.covering(record);
-        if requests.is_empty() {
+        let covering = self.covering(record);
+        if covering.is_empty() {
             return Ok(None);
         }
 
         let trail = self.client.trail_or_empty(&record.subject).await?;
-        requests.retain(|request| !request.is_blocked_in(&trail));
         let session = record.session.as_deref();
-        if requests.is_empty()
-            || self
-                .client
-                .awaits_hold(&record.subject, session, &record.persons)
-                .await?
-        {
+        let mut requests = Vec::new();
+        for request in covering {
+            let awaits_hold =
+                self.client
+                    .awaits_hold(&record.subject, session, &record.persons, request.seq);
+            if !request.is_blocked_in(&trail) && !awaits_hold.await? {
+                requests.push(request);
+            }
+        }
+        if requests.is_empty() {
             return Ok(None);
         }
 

@@ -5,12 +5,10 @@ use std::collections::BTreeSet;
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
-use candor_records::schema::RecordKind;
 
-use super::{WaitingErasure, held_periods};
+use super::{WaitingErasure, held_periods, standing};
 use crate::client::Client;
 use crate::error::Error;
-use crate::request::record::Search;
 
 /// The cases with the newest holds that are looked at.
 const CASES_MAX: usize = 200;
@@ -35,12 +33,8 @@ pub struct BlockedErasure {
 /// See [`Error`].
 #[compiled_once]
 pub async fn blocked_erasures(client: &Client) -> Result<Vec<BlockedErasure>, Error> {
-    let search = Search {
-        kind: Some(RecordKind::Hold.to_string()),
-        ..Search::default()
-    };
     let mut seen = BTreeSet::new();
-    let mut holds = client.find_all(&search).await?;
+    let mut holds = standing::history(client).await?;
     holds.retain(|hold| seen.insert(hold.entry.subject.clone()));
 
     let mut blocked: Vec<BlockedErasure> = Vec::new();

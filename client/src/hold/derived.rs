@@ -13,7 +13,7 @@ use candor_records::names;
 use candor_records::schema::{HoldAction, RecordFields, RecordKind, field};
 use candor_records::view::Record;
 
-use super::standing::{CANDIDATE_PREFIX, PART_PREFIX, StandingHolds};
+use super::standing::{self, CANDIDATE_PREFIX, PART_PREFIX, StandingHolds};
 use super::{HoldChange, held_person};
 use crate::client::Client;
 use crate::error::{Error, list_cases};
@@ -160,14 +160,16 @@ impl Client {
         add(self, missing.iter().map(derive).collect::<Result<_, _>>()?).await
     }
 
-    /// Whether a case belongs to a session or a person who is on hold, although it has no hold of
-    /// its own yet. `session` and `persons` are those of a record that is on its way there.
+    /// Whether a case without a hold of its own belongs to a session or a person who is on hold, or
+    /// was when the erasure in the entry `request` was requested. `session` and `persons` are those
+    /// of a record that is on its way there.
     #[compiled_once]
     pub(crate) async fn awaits_hold(
         &self,
         case: &Subject,
         session: Option<&str>,
         persons: &[String],
+        request: Seq,
     ) -> Result<bool, Error> {
         let names_of = |subject: &Subject| match subject {
             Subject::Decision(id) => {
@@ -187,14 +189,20 @@ impl Client {
             own.extend(self.pseudonyms_under(&state.register, person));
         }
 
-        let holds = StandingHolds::read(self).await?;
-        let mut stated = holds.all_stated();
-        Ok(stated.any(|hold| {
-            let mut held = names_of(&hold.entry.subject);
-            held.extend(hold.get(field::CONVERSATION).map(str::to_owned));
-            held.extend(held_person::held(hold));
-            holds.lacks(case, hold.entry) && held.iter().any(|name| own.contains(name))
-        }))
+        let covers_case = |history| {
+            let holds = StandingHolds::after(history);
+            holds.all_stated().any(|hold| {
+                let mut held = names_of(&hold.entry.subject);
+                held.extend(hold.get(field::CONVERSATION).map(str::to_owned));
+                held.extend(held_person::held(hold));
+                holds.lacks(case, hold.entry) && held.iter().any(|name| own.contains(name))
+            })
+        };
+
+        let until_now = standing::history(self).await?;
+        let mut until_request = until_now.clone();
+        until_request.retain(|hold| hold.seq() < request);
+        Ok(covers_case(until_now) || covers_case(until_request))
     }
 
     /// Returns the holds that somebody has set, by the IDs that they were set under.

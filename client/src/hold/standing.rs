@@ -29,13 +29,13 @@ pub(super) struct StandingHolds {
 
 impl StandingHolds {
     pub(super) async fn read(client: &Client) -> Result<Self, Error> {
-        let search = Search {
-            kind: Some(RecordKind::Hold.to_string()),
-            ..Search::default()
-        };
+        Ok(Self::after(history(client).await?))
+    }
 
+    /// Returns the holds that these records leave in force. The newest record comes first.
+    pub(super) fn after(history: Vec<Recorded>) -> Self {
         let mut holds = Self::default();
-        for item in client.find_all(&search).await?.into_iter().rev() {
+        for item in history.into_iter().rev() {
             let Some(record) = Record::of(&item.entry) else {
                 continue;
             };
@@ -51,7 +51,7 @@ impl StandingHolds {
                 holds.lifts.insert(subject, item.seq());
             }
         }
-        Ok(holds)
+        holds
     }
 
     /// Returns the holds that somebody has set on a subject.
@@ -95,6 +95,15 @@ impl StandingHolds {
     pub(super) fn subject_at(&self, seq: Seq) -> Option<&Subject> {
         self.subjects.get(&seq)
     }
+}
+
+/// Returns every record that has set or lifted a hold, newest first.
+pub(super) async fn history(client: &Client) -> Result<Vec<Recorded>, Error> {
+    let search = Search {
+        kind: Some(RecordKind::Hold.to_string()),
+        ..Search::default()
+    };
+    client.find_all(&search).await
 }
 
 fn only_stated<'h>(holds: impl Iterator<Item = &'h Recorded>) -> impl Iterator<Item = Record<'h>> {

@@ -245,6 +245,38 @@ async fn a_journal_carries_out_no_blocked_request_once_the_hold_is_lifted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_persons_hold_protects_a_waiting_call_from_its_blocked_request_after_the_lift() {
+    let (_cluster, officer) = start().await;
+    add(&officer, "loan", json!({ "person": "c-7" })).await;
+    let fields = json!({ "model": "m", "person": "c-7" });
+    let waiting = WaitingRecord::new(&record("card", "decision", &fields), Micros(0));
+
+    officer.set_person_hold("c-7", "legal", None).await.unwrap();
+    erase(&officer, ErasureTarget::Person("c-7")).await.unwrap();
+    let lifted = officer.lift_person_hold("c-7", "legal", None);
+    lifted.await.unwrap();
+
+    let mut guard = ErasureGuard::new(officer.clone());
+    guard.refresh(Micros(0)).await.unwrap();
+    assert_eq!(guard.erased_roles(&waiting).await.unwrap(), None);
+
+    let added = add(&officer, "card", fields).await;
+    officer.read_barrier().await.unwrap();
+    let mut guard = ErasureGuard::new(officer.clone());
+    guard.watch(waiting.clone(), added.seq());
+    guard.settle().await.unwrap();
+    officer.read_content(added.seq(), "input").await.unwrap();
+
+    erase(&officer, ErasureTarget::Person("c-7")).await.unwrap();
+    let mut guard = ErasureGuard::new(officer.clone());
+    guard.refresh(Micros(0)).await.unwrap();
+    assert_eq!(
+        guard.erased_roles(&waiting).await.unwrap(),
+        Some(Vec::new())
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_case_that_an_earlier_gateway_merged_is_erased_up_to_its_fork() {
     let (_cluster, officer) = start().await;
     let mark = |number: u64| format!("{number:016x}");
