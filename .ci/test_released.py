@@ -1,22 +1,26 @@
 """Checks that the comparison with the last release fails on a break, and only then."""
 
 import json
-import subprocess
-import sys
 import unittest
 
+from released.api import breaks
 from released.compare import differences, unexcused
 from released.excuses import Excuse
-from released.suites import failures, unexcused_failures
 
-FAILING_SUITE = """
-import unittest
-class Reads(unittest.TestCase):
-    def test_count(self):
-        for count in (1, 2):
-            with self.subTest():
-                self.assertEqual(count, 40)
-unittest.main()
+API_REPORT = """
+--- failure inherent_method_missing: pub method removed or renamed ---
+
+Description:
+A publicly-visible method or associated fn is no longer available under its prior name.
+
+Failed in:
+  Client::get, previously in file client/src/cache.rs:40
+  Client::set, previously in file client/src/cache.rs:90
+
+--- failure struct_marked_non_exhaustive: struct marked #[non_exhaustive] ---
+
+Failed in:
+  struct Config in client/src/config.rs:102
 """
 
 
@@ -58,18 +62,15 @@ class Comparison(unittest.TestCase):
         self.assertIn("income", failure)
         self.assertTrue(unexcused([], excuses))
 
-    def test_an_excused_test_must_fail_with_the_stated_message_and_no_other(self):
-        command = [sys.executable, "-c", FAILING_SUITE]
-        report = subprocess.run(command, capture_output=True, text=True, check=False).stderr
-
-        def problems(*messages):
-            name = "a.py:Reads.test_count"
-            excuses = [Excuse(name, "a test", message=message) for message in messages]
-            return unexcused_failures(failures("a.py", report), excuses)
-
-        self.assertFalse(problems("1 != 40", "2 != 40"))
-        for messages in [[], [""], ["1 != 40"], ["test_count"], ["!= 40", "timed out"]]:
-            self.assertTrue(problems(*messages), messages)
+    def test_each_item_of_a_broken_api_needs_its_own_excuse(self):
+        excuses = [Excuse("client inherent_method_missing Client::get", "a test")]
+        self.assertEqual(
+            unexcused(list(breaks("client", API_REPORT)), excuses),
+            [
+                "client inherent_method_missing Client::set",
+                "client struct_marked_non_exhaustive struct Config",
+            ],
+        )
 
 
 if __name__ == "__main__":

@@ -8,7 +8,7 @@ import tomllib
 
 @dataclass(frozen=True)
 class Excuse:
-    """A wrong result of the release that has been corrected."""
+    """An intended break of something that the release documents."""
 
     name: str
     reason: str
@@ -16,7 +16,7 @@ class Excuse:
     message: str = ""
 
     def matches(self, output: str) -> bool:
-        """Returns whether a test or an example has failed for this reason, and not another."""
+        """Returns whether an example has failed for this reason, and not another."""
         return bool(self.message.strip()) and self.message in output
 
 

@@ -91,8 +91,8 @@ fn compress(sample: &Sample, dir: &Path, stem: &str, marker: &str) {
 }
 
 /// Returns the exit status and the JSON report of a command, in the fixture's directory.
-fn run(program: &str, fixture: &Fixture, command: &str, words: &[String]) -> (i32, Value) {
-    let output = Command::new(program)
+fn run(fixture: &Fixture, command: &str, words: &[String]) -> (i32, Value) {
+    let output = Command::new(AUDITOR)
         .args([command, "--trust", "policy", "--output", "json"])
         .args(words)
         .current_dir(fixture.path(""))
@@ -104,18 +104,18 @@ fn run(program: &str, fixture: &Fixture, command: &str, words: &[String]) -> (i3
 
 fn audit_each(sample: &Sample) -> Vec<(i32, Value)> {
     let (fixture, sources) = sources(sample);
-    let audit = |words: &Vec<String>| run(AUDITOR, &fixture, "ledger", words);
+    let audit = |words: &Vec<String>| run(&fixture, "ledger", words);
     sources.iter().map(audit).collect()
 }
 
 /// Verifies the export of all tenants up to an entry.
-fn verify_export(program: &str, sample: &Sample, to: u64) -> (i32, Value) {
+fn verify_export(sample: &Sample, to: u64) -> (i32, Value) {
     let fixture = Fixture::from_sample(sample);
     fs::create_dir(fixture.path("export")).unwrap();
     for (name, bytes) in pack(sample, 0, to, None) {
         fs::write(fixture.path("export").join(name), bytes).unwrap();
     }
-    run(program, &fixture, "export", &["export".to_owned()])
+    run(&fixture, "export", &["export".to_owned()])
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn a_line_that_was_removed_without_an_expiry_is_tampering() {
     let mut sample = expired::ledger("expiry", 0);
     let declared = expired::declare(&mut sample, &[3, 5], UNJUDGED);
     let assert_tampered = |sample: &Sample| {
-        let export = verify_export(AUDITOR, sample, sample.sealed().0 - 1);
+        let export = verify_export(sample, sample.sealed().0 - 1);
         for (status, report) in audit_each(sample).into_iter().chain([export]) {
             assert_eq!(status, 1, "{report:#}");
         }
@@ -236,7 +236,7 @@ fn the_replay_for_a_complete_answer_can_accept_an_expiry_that_no_checker_saw() {
     for (seq, is_refused) in [("1", true), ("100", false)] {
         let accept = "--accept-expiries-before";
         let words = ["answer.json", "--replay", "node", accept, seq].map(str::to_owned);
-        let (_, report) = run(AUDITOR, &fixture, "verify", &words);
+        let (_, report) = run(&fixture, "verify", &words);
         assert!(report.is_object(), "{seq}");
         let has_finding = report.to_string().contains("expiry-not-vouched");
         assert_eq!(has_finding, is_refused, "{report:#}");
@@ -251,25 +251,9 @@ fn an_export_with_stubs_says_what_expired_and_is_not_complete() {
         (sample.sealed().0 - 1, "cases: 1 "),
         (declared.seq.0, "only the exporter says"),
     ] {
-        let (status, report) = verify_export(AUDITOR, &sample, to);
+        let (status, report) = verify_export(&sample, to);
         assert_eq!((status, &report["hidden"]), (0, &json!(2)), "{report:#}");
         assert_ne!(report["tests"]["complete"]["verdict"], "proved");
         assert!(report["caveats"].to_string().contains(words), "{report:#}");
     }
-}
-
-#[test]
-#[ignore = "`.ci/released/run` builds the released auditor, and runs this"]
-fn the_released_auditor_says_that_it_cannot_check_stubs() {
-    let released = std::env::var("CANDOR_RELEASED_AUDITOR").unwrap();
-    let (mut sample, declared) = expired::after_removal("expiry");
-    expired::set_stubs(&mut sample, &[3, 5], declared.seq);
-
-    let (fixture, sources) = sources(&sample);
-    for words in sources {
-        let (status, report) = run(&released, &fixture, "ledger", &words);
-        assert_eq!(status, 3, "{words:?}: {report:#}");
-    }
-    let (status, report) = verify_export(&released, &sample, sample.sealed().0 - 1);
-    assert_eq!(status, 3, "{report:#}");
 }
