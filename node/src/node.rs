@@ -53,7 +53,7 @@ use crate::config::Config;
 use crate::data::shared_state::SharedState;
 use crate::data::state::{self, StateError};
 use crate::data::storage::StorageHealth;
-use crate::data::store::{Ledger, Marker, MarkerWriter, Repairer, StoreError, make_compact_if_new};
+use crate::data::store::{Ledger, Marker, MarkerWriter, Repairer, StoreError, make_compact};
 use crate::data::wal::{self, Recovered, Wal, WalError};
 use crate::env::gate::WriteGate;
 use crate::env::{Disk, Env, Task};
@@ -305,7 +305,7 @@ async fn recover<E: Env>(
     let in_memory = config.keys.in_memory.as_ref();
     let (keys, key_store) = Keys::load_all(env, node, in_memory, secrets)?;
 
-    make_compact_if_new(env.disk())?;
+    make_compact(env.disk())?;
     let opened = Ledger::open(env.disk().clone())?;
     // The expiries of a snapshot can have entries in the archive. A rejected one reopens the ledger.
     archiver::attach(env, &config.archive, &opened.ledger.reader()).map_err(NodeError::Archive)?;

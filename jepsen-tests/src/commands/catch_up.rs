@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use candor_jepsen::faults::catch_up::{self, CaughtUp, FORGERS, NODES, Plan, Report, SECTIONS};
+use candor_jepsen::faults::catch_up::{self, CaughtUp, NODES, Plan, Report, SECTIONS};
 use candor_jepsen::harness::Setup;
 use candor_jepsen::sustained::{GetMix, Intensity, LoadPlan, mib, print_usage};
 use clap::Args;
@@ -51,12 +51,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         setup = setup.temp_dir_in(dir);
     }
 
-    // The forgeries edit plain files in place. The other nodes compress theirs.
     let mut cluster = setup.create()?;
-    for node in FORGERS {
-        std::fs::create_dir_all(cluster.folder(node))?;
-        std::fs::write(cluster.folder(node).join("plain"), [])?;
-    }
     cluster.start_all().await?;
     cluster.bootstrap().await?;
 

@@ -12,7 +12,7 @@ use crate::cluster::genesis::{GenesisRefused, StoredGenesis, recorded};
 use crate::cluster::redo::Redo;
 use crate::data::position::LogPos;
 use crate::data::store::{
-    Compression, HashedValue, Ledger, MarkerWriter, StoreError, make_compact_if_new,
+    Compression, HashedValue, Ledger, MarkerWriter, StoreError, make_compact,
 };
 use crate::env::{Disk, Env, MODE_PUBLIC};
 
@@ -36,7 +36,7 @@ const RESTORED_POSITION: LogPos = LogPos {
 };
 
 /// The names that may already exist in the target directory.
-const ALLOWED_NAMES: [&str; 3] = ["keys", "lock", "plain"];
+const ALLOWED_NAMES: [&str; 2] = ["keys", "lock"];
 
 /// The names that a restore writes there.
 const WRITTEN_NAMES: [&str; 12] = [
@@ -117,7 +117,7 @@ impl<E: Env> Restore<E> {
         }
 
         disk.write_durable(IN_PROGRESS_FILE, b"", MODE_PUBLIC)?;
-        make_compact_if_new(disk)?;
+        make_compact(disk)?;
         let mut opened = Ledger::open(disk.clone())?;
         opened.ledger.begin_import();
         Ok(Self {

@@ -27,6 +27,20 @@ pub(super) const NAMED: [&str; 3] = [
     "a peer sent entries that do not match the signed checkpoint node=3",
 ];
 
+/// Keeps a running node from compressing its entry files, which the forgeries edit in place. A
+/// directory takes the name of the first one's temporary file.
+pub(super) fn block_compression(folder: &Path) -> std::io::Result<()> {
+    fs::create_dir(obstacle(folder))
+}
+
+pub(super) fn allow_compression(folder: &Path) -> std::io::Result<()> {
+    fs::remove_dir(obstacle(folder))
+}
+
+fn obstacle(folder: &Path) -> PathBuf {
+    lines(folder, 0).with_extension("jsonl.gz.tmp")
+}
+
 /// The planted forgeries, with the data to undo them.
 #[derive(Debug)]
 pub(super) struct Forgeries {

@@ -87,6 +87,10 @@ pub struct Report {
 /// # Errors
 /// Reports the violated guarantee, or a failure of the harness.
 pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
+    for forger in FORGERS {
+        forgeries::block_compression(&cluster.folder(forger))?;
+    }
+
     let clients = clients(cluster)?;
     lead(cluster, HONEST).await?;
     let load_plan = &plan.load_plan;
@@ -144,6 +148,7 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
     forgeries.undo()?;
     for forger in FORGERS {
         cluster.stop(forger).await?;
+        forgeries::allow_compression(&cluster.folder(forger))?;
         cluster.start_within(forger, load_plan.timeout).await?;
     }
 

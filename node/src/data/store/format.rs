@@ -1,4 +1,4 @@
-//! Decides whether a data directory is plain or compact.
+//! Converts a plain data directory to a compact one.
 //!
 //! | | plain | compact |
 //! | --- | --- | --- |
@@ -6,15 +6,16 @@
 //! | frames of values | each start a sector | follow each other (`values/frame.rs`) |
 //! | packs with many erased values | stay | are replaced (`compaction.rs`) |
 //!
-//! A directory is compact if it has the file `compact`. Earlier releases read only plain ones, so the
-//! node creates that file only in a new directory, and the operator in any other.
+//! A directory is compact if it has the file `compact`. A node creates that file at each start, and so
+//! converts the plain directories that earlier releases wrote.
 
 use super::{Marker, StoreError, marker, names};
 use crate::env::{Disk, MODE_PUBLIC};
 
-/// Makes a directory that has no ledger yet compact, unless it has the file `plain`.
-pub(crate) fn make_compact_if_new<D: Disk>(disk: &D) -> Result<(), StoreError> {
-    if marker::read(disk)?.is_none() && disk.stat(names::PLAIN)?.is_none() {
+/// Makes a directory compact, unless its format is unknown.
+pub(crate) fn make_compact<D: Disk>(disk: &D) -> Result<(), StoreError> {
+    marker::read(disk)?;
+    if disk.stat(names::COMPACT)?.is_none() {
         disk.write_durable(names::COMPACT, b"", MODE_PUBLIC)?;
     }
     Ok(())
@@ -27,8 +28,6 @@ pub(super) fn is_compact<D: Disk>(disk: &D, marker: &Marker) -> Result<bool, Sto
 
 /// Locks out earlier releases, which would take a compact directory for a damaged one.
 pub(super) fn lock_out_earlier_releases<D: Disk>(disk: &D) -> Result<(), StoreError> {
-    if disk.stat(names::COMPACT)?.is_none() {
-        disk.write_durable(names::COMPACT, b"", MODE_PUBLIC)?;
-    }
+    make_compact(disk)?;
     marker::upgrade(disk)
 }

@@ -88,7 +88,7 @@ pub(crate) use self::expired::{ExpiryTraces, PendingFile, has_expiries};
 pub use self::expiry::release::ExpiryProgress;
 pub(crate) use self::files::ERASED;
 pub use self::files::Layout;
-pub(crate) use self::format::make_compact_if_new;
+pub(crate) use self::format::make_compact;
 pub use self::install::{InstallError, InstallTarget};
 pub(crate) use self::key_history::NamedKeySet;
 pub use self::ledger::Ledger;

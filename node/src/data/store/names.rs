@@ -16,7 +16,6 @@ pub(super) const EXPIRED: &str = "expired";
 /// The directory in which a repair saves the replaced bytes for later investigation.
 pub(super) const QUARANTINE: &str = "quarantine";
 pub(super) const COMPACT: &str = "compact";
-pub(super) const PLAIN: &str = "plain";
 
 /// The longest escaped tenant name that is used as a directory name. File systems allow 255 bytes.
 const ESCAPED_BYTES_MAX: usize = 200;

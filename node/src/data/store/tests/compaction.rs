@@ -8,7 +8,6 @@ use futures::FutureExt as _;
 
 use super::archiving::Bucket;
 use super::*;
-use crate::env::MODE_PUBLIC;
 use crate::env::sim::every_crash::{CrashSampling, every_crash};
 
 const TENANT: &str = "acme";
@@ -36,7 +35,7 @@ fn ids(numbers: &[u64]) -> Vec<(String, [u8; 32])> {
 }
 
 fn start(disk: &SimDisk) -> OpenedLedger<SimDisk> {
-    make_compact_if_new(disk).unwrap();
+    make_compact(disk).unwrap();
     Ledger::open_with(disk.clone(), LAYOUT).unwrap()
 }
 
@@ -291,13 +290,13 @@ async fn a_pack_that_is_compacted_while_it_is_archived_gets_no_keys() {
 }
 
 #[tokio::test]
-async fn an_existing_directory_stays_plain_until_the_operator_opts_in_and_then_shrinks() {
+async fn a_plain_directory_becomes_compact_at_its_next_start_and_then_shrinks() {
     let disk = SimDisk::new();
     let mut released = Ledger::open_with(disk.clone(), LAYOUT).unwrap();
     store(&mut released, 0..6);
     make_durable(&mut released, 1);
 
-    let mut opened = start(&disk);
+    let mut opened = Ledger::open_with(disk.clone(), LAYOUT).unwrap();
     store(&mut opened, 6..VALUES);
     opened.ledger.append(&entries(0..9)).unwrap();
     opened.ledger.erase_values(&ids(&[4])).unwrap();
@@ -308,7 +307,6 @@ async fn an_existing_directory_stays_plain_until_the_operator_opts_in_and_then_s
     assert_eq!(pack_bytes(&disk), 3 * (3 * 512 + 200));
     assert!(disk.stat(&names::lines(0)).unwrap().is_some());
 
-    disk.write_durable("compact", b"", MODE_PUBLIC).unwrap();
     let mut opened = start(&disk);
     assert_eq!(marker_formats(&disk), [6, 6]);
     compact(&mut opened).await;
@@ -325,9 +323,4 @@ async fn an_existing_directory_stays_plain_until_the_operator_opts_in_and_then_s
 
     // The open pack is too small to be worth it.
     assert_eq!(pack_bytes(&disk), 3 * 512 + 200 + 7 * 200);
-
-    let disk = SimDisk::new();
-    disk.write_durable("plain", b"", MODE_PUBLIC).unwrap();
-    drop(start(&disk));
-    assert_eq!(marker_formats(&disk), [3, 3]);
 }

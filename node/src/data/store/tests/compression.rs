@@ -15,7 +15,7 @@ use crate::env::{DiskFile as _, MODE_PUBLIC, OpenMode, offline};
 const SIZE: u64 = 19;
 
 fn filled<D: Disk>(disk: &D, lines: &[Vec<u8>]) -> OpenedLedger<D> {
-    make_compact_if_new(disk).unwrap();
+    make_compact(disk).unwrap();
     let mut opened = open(disk);
     opened.ledger.append(lines).unwrap();
     let draft = opened.ledger.draft_marker(None, None, TreeSize(SIZE));

@@ -126,7 +126,7 @@ async fn lines_become_stubs_once_both_markers_have_the_removal_and_then_leave_ev
     for is_compact in [false, true] {
         let disk = SimDisk::new();
         if is_compact {
-            make_compact_if_new(&disk).unwrap();
+            make_compact(&disk).unwrap();
         }
         let mut opened = removed(&disk);
         let reader = opened.ledger.reader();
@@ -180,7 +180,7 @@ async fn a_crash_at_any_step_of_an_expiry_loses_nothing_and_brings_no_line_back(
     let lines = lines();
     let stubbed = stubbed();
     let disk = SimDisk::new();
-    make_compact_if_new(&disk).unwrap();
+    make_compact(&disk).unwrap();
     let mut opened = releasable(&disk);
     let reader = opened.ledger.reader();
     Compression::run_all(&reader).unwrap();

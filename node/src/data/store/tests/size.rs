@@ -23,7 +23,7 @@ fn record(seq: u64) -> Vec<u8> {
 #[test]
 fn a_record_of_300_bytes_takes_under_950_beside_the_state() {
     let disk = SimDisk::new();
-    make_compact_if_new(&disk).unwrap();
+    make_compact(&disk).unwrap();
     let layout = Layout {
         entries_per_file: 256,
         ..Layout::default()
