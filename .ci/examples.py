@@ -23,7 +23,6 @@ from pathlib import Path
 TIMEOUT_SECONDS = 300
 NO_CLUSTER = "<!-- no cluster -->"
 THREE_NODES = "<!-- three nodes -->"
-STORED_CONTENTS = "<!-- stored contents -->"
 BLOCK = re.compile(
     r"^(?:<!-- (?P<key>file|exit|not run|varies): (?P<value>[^\n]*) -->\n)?"
     r"```(?P<language>\w*)\n(?P<code>.*?)^```\n"
@@ -95,10 +94,6 @@ def nodes_for(text: str) -> int:
     if NO_CLUSTER in text:
         return 0
     return 3 if THREE_NODES in text else 1
-
-
-def flags_for(text: str) -> list[str]:
-    return ["--store-content"] if STORED_CONTENTS in text else []
 
 
 def examples_of(page: Path, text: str) -> Iterator[Example]:
@@ -204,7 +199,7 @@ def check(page: Path, programs: Path, update: bool) -> None:
     examples = list(examples_of(page, text))
     if not any(example.block["output"] is not None for example in examples):
         raise ExampleError("the page has no example with its output")
-    outputs = run(examples, programs, nodes_for(text), *flags_for(text))
+    outputs = run(examples, programs, nodes_for(text))
     differences = []
     for example, actual in reversed(list(zip(examples, outputs, strict=True))):
         expected = example.block["output"]

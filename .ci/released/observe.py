@@ -33,6 +33,11 @@ ANCHOR_PAUSE = "sleep 5\n"
 OWN_LEDGER = re.compile(r'candor\.open\("ledger"\)|candor serve ledger\b')
 
 
+def flags_for(text: str) -> list[str]:
+    """The release's gateway stores contents only if it is told to."""
+    return ["--store-content"] if "<!-- stored contents -->" in text else []
+
+
 def create_with_release(
     release: Path, text: str, code: str, directory: Path, environment: dict[str, str]
 ) -> None:
@@ -44,7 +49,7 @@ def create_with_release(
     }
     if nodes := examples.nodes_for(text):
         log = directory.with_name("release.log")
-        with examples.cluster(nodes, directory, log, environment, *examples.flags_for(text)):
+        with examples.cluster(nodes, directory, log, environment, *flags_for(text)):
             pass
     if OWN_LEDGER.search(code):
         command = [sys.executable, "-c", 'import candor; candor.open("ledger").close()']
@@ -65,7 +70,7 @@ def observe(
 
     code = "".join(example.block["code"] for example in released)
     nodes = examples.nodes_for(text)
-    flags = examples.flags_for(text)
+    flags = flags_for(text)
     prepare = functools.partial(create_with_release, release, text, code)
     try:
         _, *outputs, stored = examples.run(

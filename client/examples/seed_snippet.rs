@@ -45,8 +45,7 @@ async fn call_llm(request: &Value) -> Result<String> {
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let config = candor_client::find_config(None)?;
-    let client = Client::from_config(&config)?;
+    let client = Client::from_env()?;
     let request = json!({
         "model": "gpt-4o-mini",
         "messages": [

@@ -11,7 +11,8 @@ use candor_macros::compiled_once;
 use candor_proto::tls::TlsFiles;
 use candor_records::privacy::PrivacyPolicy;
 
-use crate::config::{Config, ConfigError, Connection};
+use crate::config::given::{Given, Input, endpoints_of};
+use crate::config::{Config, ConfigError};
 use crate::environment::Environment;
 use crate::error::Error;
 use crate::local::LocalLedger;
@@ -53,17 +54,19 @@ pub struct Client {
     pub(crate) lost_keys: Arc<[String]>,
 }
 
-/// Builder for a [`Client`]. Endpoints, tenant and policy are required.
+/// Builder for a [`Client`]. It needs an address, the trust policy, and the tenant or its key.
 #[derive(Clone, Default)]
 pub struct ClientBuilder {
     endpoints: Vec<String>,
+    address: Option<String>,
     tenant: Option<String>,
     tenant_key: Option<Arc<TenantKey>>,
-    output_keys: Option<bool>,
+    /// The tenant key, if it is still to be read.
+    tenant_key_input: Option<Input>,
     privacy: PrivacyPolicy,
     origin: Option<String>,
-    token: Option<String>,
-    policy: Option<String>,
+    token: Option<Input>,
+    policy: Option<Input>,
     checkpoint_file: Option<PathBuf>,
     misbehaviour_dir: Option<PathBuf>,
     max_age: Option<Duration>,
@@ -72,7 +75,8 @@ pub struct ClientBuilder {
     retries_max: Option<u32>,
     environment: Option<Environment>,
     tls: Option<TlsFiles>,
-    pub(crate) followed: Option<(PathBuf, Followed)>,
+    pub(crate) followed_config: Option<PathBuf>,
+    pub(crate) followed_token: Option<PathBuf>,
 }
 
 impl Client {
@@ -88,6 +92,28 @@ impl Client {
     /// checkpoint file.
     pub fn from_config(path: &Path) -> Result<Self, Error> {
         Self::from_config_in(path, Environment::real())
+    }
+
+    /// Creates a client from the environment alone. See [`Config::from_env`].
+    ///
+    /// # Errors
+    /// See [`Client::from_config`].
+    pub fn from_env() -> Result<Self, Error> {
+        following(Config::from_env()?, Followed::EndpointsAndToken).build()
+    }
+
+    /// Creates a client for the nodes at an [address](ClientBuilder::address). The environment supplies
+    /// the token, the trust policy and the tenant key, as for [`Client::from_env`]. The other nodes of
+    /// a configuration file are used only if it lists this address too.
+    ///
+    /// # Errors
+    /// See [`Client::from_config`].
+    pub fn connect(address: &str) -> Result<Self, Error> {
+        let given = Given {
+            address: Some(address.to_owned()),
+            ..Given::default()
+        };
+        following(given.resolve()?, Followed::EndpointsAndToken).build()
     }
 
     /// Returns the directory's ledger, if this client has opened one.
@@ -136,15 +162,9 @@ impl Client {
     }
 
     fn from_config_in(path: &Path, environment: Environment) -> Result<Self, Error> {
-        let mut builder = ClientBuilder::from(Config::read(path)?)
+        following(Config::read(path)?, Followed::EndpointsAndToken)
             .environment(environment)
-            .privacy_policy(crate::config::read_privacy_policy(path)?);
-        let absolute = std::path::absolute(path).ok();
-        builder.followed = absolute.map(|path| (path, Followed::EndpointsAndToken));
-        match Connection::read(path)?.tls {
-            Some(files) => builder.tls(files).build(),
-            None => builder.build(),
-        }
+            .build()
     }
 
     /// Returns a handle with the default privacy policy.
@@ -219,8 +239,17 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the tenant. Nodes derive the tenant from the token; the client uses this value to
-    /// verify their responses.
+    /// Sets the nodes by one or more addresses, separated by commas, such as `candors://node-1:7401`.
+    /// The schemes `candors`, `grpcs` and `https` use TLS, and `candor`, `grpc` and `http` do not.
+    #[must_use]
+    pub fn address(mut self, address: impl Into<String>) -> Self {
+        self.endpoints.clear();
+        self.address = Some(address.into());
+        self
+    }
+
+    /// Sets the tenant, by default that of the tenant key. Nodes derive the tenant from the token; the
+    /// client uses this value to verify their responses.
     #[must_use]
     pub fn tenant(mut self, tenant: impl Into<String>) -> Self {
         self.tenant = Some(tenant.into());
@@ -232,6 +261,21 @@ impl ClientBuilder {
     #[must_use]
     pub fn tenant_key(mut self, key: impl Into<Arc<TenantKey>>) -> Self {
         self.tenant_key = Some(key.into());
+        self.tenant_key_input = None;
+        self
+    }
+
+    /// Sets the tenant key, or a key ring, by the text of its file.
+    #[must_use]
+    pub fn tenant_key_text(mut self, text: impl Into<String>) -> Self {
+        self.tenant_key_input = Some(Input::value(text));
+        self
+    }
+
+    /// Sets the file with the tenant key, or with a key ring. Other users must have no access to it.
+    #[must_use]
+    pub fn tenant_key_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.tenant_key_input = Some(Input::File(path.into()));
         self
     }
 
@@ -241,17 +285,7 @@ impl ClientBuilder {
         self.tenant_key(ring.to_key())
     }
 
-    /// Sets whether each cached output gets a key of its own, so that it can be proved and erased
-    /// alone. Defaults to `output_keys` of the `client.toml` that the tenant key comes from, or else
-    /// to `false`.
-    #[must_use]
-    pub fn output_keys(mut self, are_used: bool) -> Self {
-        self.output_keys = Some(are_used);
-        self
-    }
-
-    /// Sets which custom fields of records are permanent. [`crate::read_privacy_policy`] reads it from
-    /// a `client.toml`; [`Config`] does not carry it.
+    /// Sets which custom fields of records are permanent. By default, none is.
     #[must_use]
     pub fn privacy_policy(mut self, policy: PrivacyPolicy) -> Self {
         self.privacy = policy;
@@ -268,7 +302,17 @@ impl ClientBuilder {
     /// Sets the bearer token.
     #[must_use]
     pub fn token(mut self, token: impl Into<String>) -> Self {
-        self.token = Some(token.into());
+        self.token = Some(Input::value(token));
+        self.followed_token = None;
+        self
+    }
+
+    /// Sets the file with the bearer token. A running client takes over a new token from it.
+    #[must_use]
+    pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
+        let file = Input::File(path.into());
+        self.followed_token = file.absolute_path();
+        self.token = Some(file);
         self
     }
 
@@ -276,7 +320,14 @@ impl ClientBuilder {
     /// from the cluster itself.
     #[must_use]
     pub fn policy(mut self, text: impl Into<String>) -> Self {
-        self.policy = Some(text.into());
+        self.policy = Some(Input::value(text));
+        self
+    }
+
+    /// Sets the file with the [trust policy](Self::policy).
+    #[must_use]
+    pub fn policy_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.policy = Some(Input::File(path.into()));
         self
     }
 
@@ -346,7 +397,7 @@ impl ClientBuilder {
     /// # Errors
     /// [`Error::Config`] for an invalid setting, or [`Error::Memory`] for an unusable checkpoint
     /// file.
-    pub fn build(self) -> Result<Client, Error> {
+    pub fn build(mut self) -> Result<Client, Error> {
         if tokio::runtime::Handle::try_current().is_err() {
             return Err(ConfigError::setting(
                 "runtime",
@@ -355,23 +406,17 @@ impl ClientBuilder {
             .into());
         }
 
-        let tenant = self
-            .tenant
-            .filter(|tenant| !tenant.is_empty())
-            .ok_or_else(|| {
-                ConfigError::setting("tenant", "is missing: responses are verified against it")
-            })?;
-        if let Some(key) = &self.tenant_key
-            && key.tenant() != tenant
-        {
-            let problem = format!(
-                "holds the key of tenant `{}`, not of `{tenant}`",
-                key.tenant()
-            );
-            return Err(ConfigError::setting("tenant_key_file", problem).into());
+        if let Some(address) = &self.address {
+            self.endpoints.splice(..0, endpoints_of(address)?);
         }
+        if let Some(input) = &self.tenant_key_input {
+            self.tenant_key = Some(input.read_tenant_key()?);
+        }
+        let tenant = select_tenant(self.tenant, self.tenant_key.as_deref())?;
+        let token = self.token.map(|token| token.read("token")).transpose()?;
+        let token = token.as_ref().map(|token| token.trim());
 
-        let policy = parse_policy(self.policy.as_deref())?;
+        let policy = parse_policy(self.policy.as_ref())?;
         let origin = select_origin(&policy, self.origin)?;
         let env = self.environment.unwrap_or_else(Environment::real);
         let env = match self.tls {
@@ -386,16 +431,10 @@ impl ClientBuilder {
             .or(checkpoint_dir)
             .unwrap_or(Path::new(""));
 
-        let key = self.tenant_key.as_deref();
-        let has_output_keys = self
-            .output_keys
-            .unwrap_or(key.is_some_and(|key| key.has_output_keys));
-
         let trust = TrustStore::open(policy, origin.clone(), self.checkpoint_file.as_deref());
-        let follow = |(path, followed)| FollowedConfig::new(path, followed, self.endpoints.clone());
         let inner = Inner {
-            endpoints: Endpoints::new(&self.endpoints, self.token.as_deref(), env.clone())?,
-            config: self.followed.map(follow),
+            endpoints: Endpoints::new(&self.endpoints, token, env.clone())?,
+            config: FollowedConfig::new(self.followed_config, self.followed_token, self.endpoints),
             budget: RetryBudget::new(self.retries_max.unwrap_or(RETRIES_MAX)),
             ids: RequestIdGenerator::default(),
             misbehaviour_dir: misbehaviour_dir.to_owned(),
@@ -409,7 +448,6 @@ impl ClientBuilder {
             tenant,
             key_ring: self.tenant_key.clone().map(KeyRing::from),
             tenant_key: self.tenant_key,
-            has_output_keys,
             register: RegisterCache::default(),
             outage: Outage::default(),
             max_age: self.max_age.unwrap_or(MAX_AGE),
@@ -430,6 +468,19 @@ impl ClientBuilder {
     }
 }
 
+/// Returns a builder whose client notices when the files of its configuration change.
+pub fn following(config: Config, followed: Followed) -> ClientBuilder {
+    let file = config.file.clone();
+    let token_file = config.token_file.clone();
+
+    let mut builder = ClientBuilder::from(config);
+    builder.followed_config = file;
+    if followed == Followed::EndpointsAndToken {
+        builder.followed_token = token_file;
+    }
+    builder
+}
+
 impl From<Config> for ClientBuilder {
     fn from(config: Config) -> Self {
         Self {
@@ -437,8 +488,10 @@ impl From<Config> for ClientBuilder {
             tenant: Some(config.tenant),
             tenant_key: config.tenant_key,
             origin: config.origin,
-            token: config.token,
-            policy: Some(config.policy),
+            token: config.token.map(Input::value),
+            policy: Some(Input::value(config.policy)),
+            privacy: config.privacy,
+            tls: config.tls,
             checkpoint_file: config.checkpoint_file,
             misbehaviour_dir: config.misbehaviour_dir,
             max_age: config.max_age,
@@ -457,14 +510,34 @@ impl std::fmt::Debug for Client {
     }
 }
 
-fn parse_policy(text: Option<&str>) -> Result<Policy, ConfigError> {
-    let text = text.ok_or_else(|| {
+/// Selects the configured tenant, or else that of the key.
+fn select_tenant(
+    configured: Option<String>,
+    key: Option<&TenantKey>,
+) -> Result<String, ConfigError> {
+    let configured = configured.filter(|tenant| !tenant.is_empty());
+    match (configured, key.map(TenantKey::tenant)) {
+        (Some(tenant), Some(owner)) if tenant != owner => {
+            let problem = format!("holds the key of tenant `{owner}`, not of `{tenant}`");
+            Err(ConfigError::setting("tenant_key_file", problem))
+        }
+        (Some(tenant), _) => Ok(tenant),
+        (None, Some(owner)) => Ok(owner.to_owned()),
+        (None, None) => Err(ConfigError::setting(
+            "tenant",
+            "is missing: responses are verified against it",
+        )),
+    }
+}
+
+fn parse_policy(input: Option<&Input>) -> Result<Policy, ConfigError> {
+    let input = input.ok_or_else(|| {
         ConfigError::setting(
             "policy",
             "is missing: responses cannot be verified without a trust policy",
         )
     })?;
-    Policy::parse(text)
+    Policy::parse(&input.read("policy")?)
         .map_err(|error| ConfigError::setting("policy", format!("is invalid: {error}")))
 }
 

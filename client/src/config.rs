@@ -5,20 +5,24 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use candor_ledger::text;
 use candor_proto::tls::{TlsError, TlsFiles};
-use candor_records::privacy::{PrivacyPolicy, is_added_to_any_kind};
-use candor_runtime::locked;
-use candor_storage::file::parent;
-use candor_storage::wrapping::{self, KeyCommand};
-use serde::Deserialize;
+use candor_records::privacy::PrivacyPolicy;
+use candor_storage::wrapping::KeyCommand;
 use zeroize::Zeroizing;
 
-use crate::request::key_ring::KeyRing;
+use self::file::ConfigFile;
+use self::given::{Given, Input};
+use self::key_file::read_key_ring;
 use crate::request::privacy::TenantKey;
+
+pub(crate) mod file;
+pub(crate) mod given;
+mod key_file;
+pub(crate) mod versions;
 
 /// The default client configuration, which `candor dev` writes.
 pub const DEV_CONFIG: &str = ".candor-dev/client.toml";
@@ -31,8 +35,6 @@ pub const TOKEN_VARIABLE: &str = "CANDOR_TOKEN";
 
 /// The name of the client configuration in a directory.
 pub(crate) const CONFIG_NAME: &str = "client.toml";
-
-const UNWRAP_SETTING: &str = "tenant_key_unwrap_command";
 
 /// An invalid or unreadable client configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -49,7 +51,8 @@ pub enum ConfigError {
     /// No configuration was found.
     #[error(
         "no client configuration found: name a ledger's directory or a `client.toml` in \
-         `--config` or `${CONFIG_VARIABLE}`. `candor serve` creates a ledger, and `candor dev` a demo"
+         `--config` or `${CONFIG_VARIABLE}`, or a cluster in `$CANDOR_ADDRESS`. `candor serve` \
+         creates a ledger, and `candor dev` a demo"
     )]
     NotFound,
     /// A file cannot be read.
@@ -100,8 +103,9 @@ impl From<TlsError> for ConfigError {
     }
 }
 
-/// The settings in a `client.toml`, with the files that it refers to loaded.
+/// The settings of a client, with the files that they refer to loaded.
 #[derive(Clone)]
+#[non_exhaustive]
 pub struct Config {
     /// Node addresses, each `http://host:port` or `https://host:port`, tried in this order.
     pub endpoints: Vec<String>,
@@ -116,6 +120,12 @@ pub struct Config {
     pub token: Option<String>,
     /// Text of the trust policy.
     pub policy: String,
+    /// The fields of records that are permanent, and what a cached call keeps.
+    pub privacy: PrivacyPolicy,
+    /// The certificate files for `https` endpoints.
+    pub tls: Option<TlsFiles>,
+    /// The address of the index service.
+    pub index: Option<String>,
     /// File that stores the latest verified checkpoint.
     pub checkpoint_file: Option<PathBuf>,
     /// Directory for proofs of log misbehaviour.
@@ -124,90 +134,10 @@ pub struct Config {
     pub max_age: Option<Duration>,
     /// Timeout of a call, including all retries.
     pub timeout: Option<Duration>,
-}
-
-/// The keys of `client.toml`. The reference page is generated from these doc comments.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ConfigFile {
-    /// Node addresses, each `http://host:port` or `https://host:port`, tried in this order. At
-    /// least one is needed. Nodes on other machines require `https`.
-    endpoints: Vec<String>,
-    /// The tenant that the client acts for. Responses about any other tenant are rejected.
-    tenant: String,
-    /// The address of the index service of `candor ops anchor`, `http://host:port` or
-    /// `https://host:port`. Needed only for proofs of completeness. The token is sent there too.
-    index: Option<String>,
-    /// The log's origin. Needed only if the trust policy has keys for several logs.
-    origin: Option<String>,
-    /// The bearer token. Mutually exclusive with `token_file`.
-    token: Option<String>,
-    /// A file with the bearer token. Without this key and `token`, `$CANDOR_TOKEN` is used. A
-    /// running client takes over a new token from it, as it does new `endpoints` from this file.
-    token_file: Option<PathBuf>,
-    /// A file with the tenant key, or with a key ring. With it, nodes see only pseudonyms and
-    /// ciphertext of prompts and outputs, and the pseudonyms of people are keyed. On Unix, the file
-    /// must not be accessible to other users (mode 600, or 640 if root owns it).
-    tenant_key_file: Option<PathBuf>,
-    /// The program and arguments that unwrap `tenant_key_file`, if a KMS has wrapped it. The program
-    /// runs once in each process, reads the file on its standard input, and prints the key ring, as it
-    /// is or in base64. A wrapped file may have any mode.
-    tenant_key_unwrap_command: Option<Vec<String>>,
-    /// The program and arguments that wrap a key ring, which they read in base64. Needed only by the
-    /// `candor ops keys tenant` commands that change a wrapped ring.
-    tenant_key_wrap_command: Option<Vec<String>>,
-    /// The time in milliseconds after which those programs are killed. Default: 30000.
-    tenant_key_command_timeout_ms: Option<u64>,
-    /// Whether each cached output gets a key of its own, so that it can be proved and erased alone.
-    /// It takes effect with a tenant key, from version 6 of the rules on. Programs of 0.4.0 and earlier
-    /// cannot read such outputs. Default: false, and true in generated configurations.
-    output_keys: Option<bool>,
-    /// Whether the record of a call that may use the cache keeps its person's ID, as erasable content.
-    /// `candor cache recipients` then names people. Default: false, and true in generated
-    /// configurations.
-    keep_person_ids: Option<bool>,
-    /// Whether the record of a call to `get_or_compute` keeps its answer, as erasable content. The case
-    /// then has it whatever becomes of the cached output. Default: false, and true in generated
-    /// configurations.
-    keep_answers: Option<bool>,
-    /// Whether a digest of your own in a field such as `input_hash` is also kept as erasable content,
-    /// so that it can be read back. The entry has only its keyed form. Default: false, and true in
-    /// generated configurations.
-    keep_digests: Option<bool>,
-    /// Whether a review or an outcome whose ID has no records is stored in the one chat or call that
-    /// the ID leads to, so that its verdict counts it. That needs the right `read`. Default: false, and
-    /// true in generated configurations.
-    join_chats: Option<bool>,
-    /// The custom record fields that are stored permanently, such as `["region", "product"]`. With this
-    /// list, even an empty one, every other field outside the schema is erasable. Without it, a short
-    /// custom field that a caller names explicitly is permanent, unless it looks personal.
-    permanent_fields: Option<Vec<String>>,
-    /// Fields that a schema gained after its release and are to stay erasable, such as `["score"]`.
-    /// Such a field is otherwise permanent, with a warning unless it is in `permanent_fields`.
-    erasable_fields: Option<Vec<String>>,
-    /// A file with the trust policy: the public keys that responses are verified against. Get it
-    /// from someone you trust, not from the cluster.
-    policy_file: PathBuf,
-    /// A file that stores the latest verified checkpoint, so that a rollback of the log between two
-    /// runs is detected. After a membership change, the updated trust policy is stored next to it,
-    /// with the suffix `.policy`. Default: checkpoints are held only in memory.
-    checkpoint_file: Option<PathBuf>,
-    /// The directory for proofs that the log contradicted itself. Default: the directory of
-    /// `checkpoint_file`, or else the working directory.
-    misbehaviour_dir: Option<PathBuf>,
-    /// Maximum age in milliseconds of the checkpoint that proves a cache hit. Another 5 seconds are
-    /// allowed for clock skew. Default: 10000.
-    max_age_ms: Option<u64>,
-    /// Timeout of a call in milliseconds, including all retries. Default: 15000.
-    timeout_ms: Option<u64>,
-    /// The certificate of the CA that signed the nodes' certificates. Needed for `https` endpoints,
-    /// unless `$CANDOR_CA_FILE` is set.
-    ca_file: Option<PathBuf>,
-    /// A client certificate, which can authenticate the client instead of a token. Requires
-    /// `key_file` and `ca_file`.
-    certificate_file: Option<PathBuf>,
-    /// The private key of `certificate_file`.
-    key_file: Option<PathBuf>,
+    /// The absolute path of the file that lists the endpoints.
+    pub(crate) file: Option<PathBuf>,
+    /// The absolute path of the file that has the token.
+    pub(crate) token_file: Option<PathBuf>,
 }
 
 impl Config {
@@ -217,41 +147,60 @@ impl Config {
     /// [`ConfigError`] names the file or the setting.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let file = ConfigFile::read(path)?;
+        let connection = Connection::of(file.clone(), path)?;
         let resolve_path = |name: &Path| resolve_path(path, name);
-        let (unwrap, _) = file.key_commands(path)?;
-        let token = match (file.token, file.token_file) {
+
+        let token = match (&file.token, connection.token_file) {
             (Some(_), Some(_)) => {
                 return Err(ConfigError::setting(
                     "token",
                     "and `token_file` are mutually exclusive: remove one",
                 ));
             }
-            (None, None) => {
-                variable(TOKEN_VARIABLE).map(|token| token.to_string_lossy().trim().to_owned())
-            }
-            (token, None) => token,
-            (None, Some(name)) => Some(read_text(&resolve_path(&name))?.trim().to_owned()),
+            (Some(token), None) => Some(Input::value(token)),
+            (None, Some(name)) => Some(Input::File(name)),
+            (None, None) => given::token_variable()?,
         };
 
-        let mut tenant_key = None;
-        if let Some(name) = file.tenant_key_file {
-            let mut key = read_key_ring(&resolve_path(&name), unwrap.as_ref())?.to_key();
-            key.has_output_keys = file.output_keys == Some(true);
-            tenant_key = Some(Arc::new(key));
-        }
+        let tenant_key = if let Some(name) = &connection.tenant_key_file {
+            let ring = read_key_ring(name, connection.tenant_key_unwrap.as_ref())?;
+            Some(Arc::new(ring.to_key()))
+        } else {
+            // The variable may be meant for an application, and this file for an operator.
+            let key = given::tenant_key_variable()?.map(|key| key.read_tenant_key());
+            key.transpose()?.filter(|key| key.tenant() == file.tenant)
+        };
 
-        Ok(Self {
+        let mut config = Self {
+            privacy: file.privacy_policy(path)?,
             endpoints: file.endpoints,
             tenant: file.tenant,
             tenant_key,
             origin: file.origin,
-            token,
+            token: None,
             policy: read_text(&resolve_path(&file.policy_file))?,
+            tls: connection.tls,
+            index: file.index,
             checkpoint_file: file.checkpoint_file.as_deref().map(resolve_path),
             misbehaviour_dir: file.misbehaviour_dir.as_deref().map(resolve_path),
             max_age: file.max_age_ms.map(Duration::from_millis),
             timeout: file.timeout_ms.map(Duration::from_millis),
-        })
+            file: std::path::absolute(path).ok(),
+            token_file: None,
+        };
+        if let Some(token) = &token {
+            config.set_token(token)?;
+        }
+        Ok(config)
+    }
+
+    /// Reads the settings that the environment names: `$CANDOR_ADDRESS` with a token, a trust policy
+    /// and a tenant key, or else the file that [`find_config`] finds.
+    ///
+    /// # Errors
+    /// [`ConfigError`] names the variable, the file or the setting.
+    pub fn from_env() -> Result<Self, ConfigError> {
+        Given::default().resolve()
     }
 }
 
@@ -281,7 +230,10 @@ impl Connection {
     /// # Errors
     /// See [`Config::read`].
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
-        let file = ConfigFile::read(path)?;
+        Self::of(ConfigFile::read(path)?, path)
+    }
+
+    fn of(file: ConfigFile, path: &Path) -> Result<Self, ConfigError> {
         let (tenant_key_unwrap, tenant_key_wrap) = file.key_commands(path)?;
         let resolve = |name: Option<PathBuf>| name.map(|name| resolve_path(path, &name));
         let tls = TlsFiles::from_optional(
@@ -302,86 +254,12 @@ impl Connection {
     }
 }
 
-/// Checks the keys and types in the text of a `client.toml`, without opening the files that it names.
-///
-/// # Errors
-/// [`ConfigError::Malformed`].
-pub fn check_config(text: &str) -> Result<(), ConfigError> {
-    let parsed = toml::from_str::<ConfigFile>(text);
-    parsed.map(drop).map_err(|error| ConfigError::Malformed {
-        path: CONFIG_NAME.into(),
-        problem: error.message().to_owned(),
-    })
-}
-
-/// Reads the privacy policy of a `client.toml`, which its `permanent_fields`, `erasable_fields`,
-/// `join_chats`, `keep_answers`, `keep_digests` and `keep_person_ids` define.
+/// Reads only [`Config::privacy`] from a `client.toml`.
 ///
 /// # Errors
 /// See [`Config::read`].
 pub fn read_privacy_policy(path: &Path) -> Result<PrivacyPolicy, ConfigError> {
-    let file = ConfigFile::read(path)?;
-    let erasable = file.erasable_fields.unwrap_or_default();
-    if let Some(name) = erasable.iter().find(|name| !is_added_to_any_kind(name)) {
-        return Err(ConfigError::Malformed {
-            path: path.to_owned(),
-            problem: format!(
-                "invalid field `{name}` in `erasable_fields`: expected one that became part of a \
-                 schema in 0.2.0, such as `score`; `permanent_fields` decides about custom fields"
-            ),
-        });
-    }
-
-    let policy = match &file.permanent_fields {
-        Some(fields) => PrivacyPolicy::strict(fields),
-        None => PrivacyPolicy::default(),
-    };
-    let keeps_person_ids = file.keep_person_ids == Some(true);
-    Ok(policy
-        .with_erasable(&erasable)
-        .with_answers(file.keep_answers == Some(true))
-        .with_digests(file.keep_digests == Some(true))
-        .with_joined_chats(file.join_chats == Some(true))
-        .with_person_ids(keeps_person_ids))
-}
-
-impl ConfigFile {
-    fn read(path: &Path) -> Result<Self, ConfigError> {
-        toml::from_str(&read_text(path)?).map_err(|error| {
-            let path = path.to_owned();
-            let problem = error.to_string();
-            ConfigError::Malformed { path, problem }
-        })
-    }
-
-    /// Returns the commands that unwrap and wrap the key ring.
-    fn key_commands(
-        &self,
-        path: &Path,
-    ) -> Result<(Option<KeyCommand>, Option<KeyCommand>), ConfigError> {
-        let timeout = self
-            .tenant_key_command_timeout_ms
-            .map_or(wrapping::DEFAULT_TIMEOUT, Duration::from_millis);
-        let command = |arguments: &Option<Vec<String>>| {
-            Some(KeyCommand::new(arguments.clone()?, parent(path), timeout))
-        };
-        let unwrap = command(&self.tenant_key_unwrap_command);
-        let wrap = command(&self.tenant_key_wrap_command);
-
-        let problem = match (&unwrap, &wrap) {
-            (None, Some(_)) => "is missing: `tenant_key_wrap_command` needs it",
-            // Going on without a key would send contents unencrypted.
-            (Some(_), _) if self.tenant_key_file.is_none() => {
-                "needs `tenant_key_file`: set that to the wrapped file"
-            }
-            // This file is found in the working directory, which may have come from anybody.
-            (Some(_), _) if path.ends_with(DEV_CONFIG) => {
-                "is not run from `.candor-dev/client.toml`: give the configuration another name"
-            }
-            _ => return Ok((unwrap, wrap)),
-        };
-        Err(ConfigError::setting(UNWRAP_SETTING, problem))
-    }
+    ConfigFile::read(path)?.privacy_policy(path)
 }
 
 fn resolve_path(file: &Path, name: &Path) -> PathBuf {
@@ -396,8 +274,13 @@ fn resolve_path(file: &Path, name: &Path) -> PathBuf {
 ///
 /// # Errors
 /// [`ConfigError::NotFound`] if neither of the first two is set and the last does not exist. A path
-/// from the first two is not checked here.
+/// from the first two is not checked here. Without a given path, it also fails if the environment
+/// has an address or a trust policy, which a file must not replace.
 pub fn find_config(given: Option<&Path>) -> Result<PathBuf, ConfigError> {
+    if given.is_none() && given::is_described_by_variables() {
+        return Err(given::file_needed());
+    }
+
     let variable = variable(CONFIG_VARIABLE).map(PathBuf::from);
     match given.or(variable.as_deref()) {
         Some(path) if path.is_dir() => return Ok(path.join(CONFIG_NAME)),
@@ -416,76 +299,6 @@ pub fn find_config(given: Option<&Path>) -> Result<PathBuf, ConfigError> {
 /// Reads an environment variable, treating an empty value as unset.
 pub(crate) fn variable(name: &str) -> Option<std::ffi::OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
-}
-
-fn read_key_ring(path: &Path, unwrap: Option<&KeyCommand>) -> Result<KeyRing, ConfigError> {
-    let text = if let Some(command) = unwrap {
-        unwrap_once(path, command)?
-    } else {
-        check_secret_permissions(path)?;
-        Zeroizing::new(read_text(path)?)
-    };
-    KeyRing::parse_secret_text(&text).map_err(|error| {
-        let problem = format!("is invalid: `{}`: {error}", path.display());
-        ConfigError::setting("tenant_key_file", problem)
-    })
-}
-
-/// Unwraps a file, unless this process has done so already. The console, for one, reads its
-/// configuration at each sign-in, which must not depend on the KMS.
-fn unwrap_once(path: &Path, command: &KeyCommand) -> Result<Zeroizing<String>, ConfigError> {
-    struct UnwrappedKey {
-        command: KeyCommand,
-        wrapped: Vec<u8>,
-        text: Zeroizing<String>,
-    }
-    static CACHE: Mutex<Vec<UnwrappedKey>> = Mutex::new(Vec::new());
-
-    let wrapped = fs::read(path).map_err(|error| ConfigError::Unreadable {
-        path: path.to_owned(),
-        problem: error.to_string(),
-    })?;
-    let is_same = |key: &&UnwrappedKey| key.command == *command && key.wrapped == wrapped;
-    if let Some(key) = locked(&CACHE).iter().find(is_same) {
-        return Ok(key.text.clone());
-    }
-
-    let text = command.unwrap_key(&wrapped).map_err(|error| {
-        let problem = format!("cannot unwrap `{}`: {error}", path.display());
-        ConfigError::setting(UNWRAP_SETTING, problem)
-    })?;
-    locked(&CACHE).push(UnwrappedKey {
-        command: command.clone(),
-        wrapped,
-        text: text.clone(),
-    });
-    Ok(text)
-}
-
-/// Rejects a secret file that other users can access. One that root owns may be readable by its
-/// group, as systemd credentials and Kubernetes Secrets are.
-fn check_secret_permissions(path: &Path) -> Result<(), ConfigError> {
-    #[cfg(unix)]
-    {
-        use std::os::unix::fs::MetadataExt as _;
-        let unreadable = |problem| ConfigError::Unreadable {
-            path: path.to_owned(),
-            problem,
-        };
-        let metadata = fs::metadata(path).map_err(|error| unreadable(error.to_string()))?;
-
-        let mode = metadata.mode() & 0o777;
-        let forbidden = if metadata.uid() == 0 { 0o037 } else { 0o077 };
-        if mode & forbidden != 0 {
-            return Err(unreadable(format!(
-                "its mode is {mode:o}, but a secret must have mode 600"
-            )));
-        }
-    }
-
-    #[cfg(not(unix))]
-    let _ = path;
-    Ok(())
 }
 
 pub(crate) fn read_text(path: &Path) -> Result<String, ConfigError> {

@@ -2,14 +2,12 @@
 //! simulator can replace them.
 
 use std::fmt;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use candor_ledger::time::Micros;
 use candor_proto::tls::{Tls, TlsError, TlsFiles};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::config::variable;
 use crate::dial;
 use crate::local::LocalLedger;
 
@@ -121,27 +119,4 @@ impl fmt::Debug for Environment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Environment")
     }
-}
-
-/// Replaces `ca_file` if there is an `https` endpoint and no TLS file is configured.
-const CA_VARIABLE: &str = "CANDOR_CA_FILE";
-
-/// Replaces `certificate_file` when `CANDOR_CA_FILE` is used.
-const CERTIFICATE_VARIABLE: &str = "CANDOR_CERTIFICATE_FILE";
-
-/// Replaces `key_file` when `CANDOR_CA_FILE` is used.
-const KEY_VARIABLE: &str = "CANDOR_KEY_FILE";
-
-/// Reads the certificate paths for `https` endpoints from environment variables. Returns `None` if
-/// none is set.
-///
-/// # Errors
-/// [`TlsError`] if one is set without the others that it requires.
-pub fn tls_from_environment() -> Result<Option<TlsFiles>, TlsError> {
-    let path = |name| variable(name).map(PathBuf::from);
-    TlsFiles::from_optional(
-        path(CA_VARIABLE),
-        path(CERTIFICATE_VARIABLE),
-        path(KEY_VARIABLE),
-    )
 }

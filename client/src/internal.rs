@@ -1,7 +1,6 @@
 //! What only Candor's own programs need. Unstable.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 
 use candor_ledger::entry::{Body, Entry, Subject};
@@ -14,7 +13,13 @@ use candor_records::names;
 pub use crate::cache::answers::{Answers, recipient_rows};
 pub use crate::cache::outputs::{output_in, output_of};
 pub use crate::cache::words::words_ids;
-use crate::client::{Client, ClientBuilder};
+use crate::client::Client;
+pub use crate::client::following;
+pub use crate::config::file::ConfigFile;
+pub use crate::config::given::{Given, Input, is_described_by_variables};
+pub use crate::config::versions::{
+    FileKind, VERSION as CONFIG_VERSION, is_retired_key, parse as parse_config,
+};
 pub use crate::erase::reach::wait_for_backup;
 use crate::erase::request_targets;
 use crate::error::Error;
@@ -265,16 +270,6 @@ pub async fn extend_holds(client: &Client, cases: &[String]) -> Result<Option<Se
     client
         .add_missing_holds(&client.missing_holds(&ids).await?)
         .await
-}
-
-/// Makes a client notice when its configuration file changes.
-#[must_use]
-pub fn following(mut builder: ClientBuilder, config: &Path, followed: Followed) -> ClientBuilder {
-    // The program may change its working directory later.
-    builder.followed = std::path::absolute(config)
-        .ok()
-        .map(|path| (path, followed));
-    builder
 }
 
 /// Returns why nothing may be destroyed on a schedule now, if a node doubts its clock.

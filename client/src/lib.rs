@@ -137,13 +137,12 @@ pub use cache::revocation::Revocations;
 #[doc(hidden)]
 pub use candor_ledger::contents::piece::PACKED_SIZE_MAX;
 pub use client::{ATTEMPT_TIMEOUT, Client, ClientBuilder, MAX_AGE, TIMEOUT};
-#[doc(hidden)]
-pub use config::check_config;
+pub use config::given::tls_from_environment;
 pub use config::{
     CONFIG_VARIABLE, Config, ConfigError, Connection, DEV_CONFIG, TOKEN_VARIABLE, find_config,
     read_privacy_policy,
 };
-pub use environment::{Environment, tls_from_environment};
+pub use environment::Environment;
 pub use erase::ErasureTarget;
 pub use erase::outcome::{
     ErasedValue, Erasure, ErasurePreview, ErasureStatus, Remaining, RemainingReason,

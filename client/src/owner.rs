@@ -4,11 +4,15 @@
 //! unless the user has named a file or a token. The SDK never does: a program states its ledger.
 
 use std::env::var_os;
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use candor_ledger::rules::roles::{NOW, Role};
 
-use crate::{CONFIG_VARIABLE, Client, ConfigError, Error, LedgerDirectory, TOKEN_VARIABLE};
+use crate::config::given::token_variable;
+use crate::config::variable;
+use crate::{CONFIG_VARIABLE, Client, ConfigError, Connection, Error, LedgerDirectory};
 
 /// The directory that commands use if nothing else is configured.
 pub const DEFAULT_DIRECTORY: &str = "ledger";
@@ -22,15 +26,41 @@ pub const OPERATOR: &str = "operator.toml";
 /// The console's directory within a ledger's.
 pub const CONSOLE_DATA: &str = "data/console";
 
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Like [`crate::find_config`], with `./ledger` as the last choice.
+///
+/// # Errors
+/// Also fails if that exists beside the cluster of a `candor dev` that has stopped. Either may be meant.
 pub fn find_config(given: Option<&Path>) -> Result<PathBuf, ConfigError> {
     let default = Path::new(DEFAULT_DIRECTORY);
-    match crate::find_config(given) {
-        Err(ConfigError::NotFound) if LedgerDirectory::exists(default) => {
-            crate::find_config(Some(default))
-        }
+    let is_chosen = given.is_some() || variable(CONFIG_VARIABLE).is_some();
+    let found = crate::find_config(given);
+    if is_chosen || !LedgerDirectory::exists(default) {
+        return found;
+    }
+
+    match found {
+        Err(ConfigError::NotFound) => crate::find_config(Some(default)),
+        Ok(dev) if !is_running(&dev) => Err(ConfigError::setting(
+            "--config",
+            format!(
+                "is needed, because there are two ledgers here: `./{DEFAULT_DIRECTORY}`, and \
+                 `.candor-dev`, which is not running. Pass `--config {DEFAULT_DIRECTORY}`, start \
+                 `candor dev`, or delete `.candor-dev`"
+            ),
+        )),
         found => found,
     }
+}
+
+/// Returns whether a node of a development cluster accepts connections.
+fn is_running(config: &Path) -> bool {
+    let endpoints = Connection::read(config).map(|connection| connection.endpoints);
+    endpoints.unwrap_or_default().iter().any(|endpoint| {
+        let address = endpoint.split_once("://").map(|(_, address)| address.parse());
+        matches!(address, Some(Ok(address)) if TcpStream::connect_timeout(&address, PROBE_TIMEOUT).is_ok())
+    })
 }
 
 /// Returns this configuration of the ledger's directory, if the user has left the choice open.
@@ -39,7 +69,7 @@ pub fn other_config(given: Option<&Path>, name: &str) -> Option<PathBuf> {
     let names_file = given
         .or(variable.as_deref())
         .is_some_and(|path| !path.is_dir() && path != "");
-    let names_token = var_os(TOKEN_VARIABLE).is_some_and(|token| !token.is_empty());
+    let names_token = !matches!(token_variable(), Ok(None));
     if names_file || names_token {
         return None;
     }

@@ -175,9 +175,9 @@ impl Client {
     /// is returned without its proof.
     ///
     /// A record with the decision ID from a gateway's response goes to the conversation that the
-    /// call has joined. It waits up to 2.5 seconds for a call that is not in the ledger yet. With
-    /// [`PrivacyPolicy::with_joined_chats`], so does a review or an outcome under the ID of a session
-    /// or a call, which waits up to 10 seconds for the gateways.
+    /// call has joined. It waits up to 2.5 seconds for a call that is not in the ledger yet. So does
+    /// a review or an outcome under the ID of a session or a call, which waits up to 10 seconds for
+    /// the gateways.
     pub async fn add_records(
         &self,
         mut records: Vec<NewRecord>,

@@ -8,7 +8,7 @@ use candor_gateway::Price;
 use candor_local::dev::{Dev, Interrupted, Options, Reporter};
 use clap::Args;
 
-use crate::common::log::start_file_log;
+use crate::common::log::{log_file, standard_error, start_log_to};
 use crate::common::output::{progress_bar, write_line};
 use crate::common::{error, session};
 use crate::gateway::Cache;
@@ -63,12 +63,14 @@ pub(crate) struct Arguments {
     /// Use this upstream instead of the mock model, such as `http://127.0.0.1:11434/v1`.
     #[arg(long, value_name = "URL", requires = "gateway")]
     upstream: Option<String>,
-    /// Which calls the gateway may serve from the cache. Default: all.
+    /// Which calls the gateway may serve from the cache. Default: all for the mock model, and
+    /// otherwise none.
     #[arg(long, value_enum, value_name = "MODE", requires = "gateway")]
     cache: Option<Cache>,
-    /// Store the gateway's requests and responses as encrypted, erasable contents.
-    #[arg(long, alias = "keep-contents", requires = "gateway")]
-    store_content: bool,
+    /// Whether the gateway stores requests and responses, as encrypted, erasable contents. Default:
+    /// true.
+    #[arg(long, alias = "keep-contents", requires = "gateway", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    store_content: Option<bool>,
     /// Also run `candor-console`, the web interface for browsing records and running SQL queries.
     #[arg(long, conflicts_with = "exit")]
     console: bool,
@@ -161,7 +163,10 @@ impl Reporter for Terminal {
         Box::new(move || bar.inc(1))
     }
 
-    fn log_anchor_to(&self, file: File) {
-        start_file_log(file, "candor_services=info");
+    fn start_log(&self, anchor: Option<File>) {
+        // The gateway warns of what its operator must choose. More would disturb the demo.
+        let mut destinations = vec![standard_error("candor_gateway::gateway=warn")];
+        destinations.extend(anchor.map(|file| log_file(file, "candor_services=info")));
+        start_log_to(destinations);
     }
 }

@@ -120,7 +120,6 @@ fn ledger_directory(connection: &Connection) -> anyhow::Result<Option<doctor::Di
         path: path.to_owned(),
         backup: serve::backup_location(path)?,
         has_recovery_key: serve::has_recovery_key(path),
-        stops_for_successor: serve::stops_for_successor(path),
         undeclared: serve::undeclared_paths(path)?,
     }))
 }

@@ -36,9 +36,10 @@ pub(crate) struct Arguments {
     /// Which calls may be served from the cache.
     #[arg(long, value_enum, default_value_t = Cache::Off, requires = "upstream", value_name = "MODE")]
     cache: Cache,
-    /// Store requests and responses as encrypted, erasable contents, on every route.
-    #[arg(long, alias = "keep-contents")]
-    store_content: bool,
+    /// Whether every route stores requests and responses, as encrypted, erasable contents. `false`
+    /// also covers MCP servers and telemetry. Default: as configured, or else true.
+    #[arg(long, alias = "keep-contents", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    store_content: Option<bool>,
     /// Address and port to listen on. Any address but loopback needs `[tls]` and `[auth]` in --config.
     #[arg(long, value_name = "IP:PORT")]
     listen: Option<std::net::SocketAddr>,
@@ -85,21 +86,7 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
     match args.command {
         Some(Command::DeadLetters(command)) => return crate::dead_letters::run(&command, output),
         Some(Command::Example) => {
-            // The constant must stay readable as a `Config`, which cannot gain a key.
-            let example = EXAMPLE
-                .replace("#store_embeddings = true", "store_embeddings = false")
-                .replace("#cache_classifiers = false", "cache_classifiers = true")
-                .replace("#number_records = false", "number_records = true")
-                .replace("#record_parameters = false", "record_parameters = true")
-                .replace(
-                    "#ingest_lines_as_calls = false",
-                    "ingest_lines_as_calls = true",
-                )
-                .replace(
-                    "# cache_sessions = \"shared\"",
-                    "cache_sessions = \"shared\"",
-                );
-            write_data(example.as_bytes())?;
+            write_data(EXAMPLE.as_bytes())?;
             return Ok(ExitCode::SUCCESS);
         }
         Some(Command::Status { folder }) => return print_status(&folder, output),
@@ -133,7 +120,7 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
 fn read_settings(args: &Arguments) -> anyhow::Result<Settings> {
     let mut config = match (&args.config, &args.upstream) {
         (Some(file), _) => Settings::read(file)?,
-        (None, Some(upstream)) => Settings::for_upstream(upstream.clone(), args.cache.into()),
+        (None, Some(upstream)) => Settings::for_upstream(upstream, args.cache.into()),
         (None, None) => {
             let message =
                 "no upstream given: pass `--upstream https://api.openai.com/v1` or `--config FILE`";
@@ -143,8 +130,8 @@ fn read_settings(args: &Arguments) -> anyhow::Result<Settings> {
 
     config.listen = args.listen.unwrap_or(config.listen);
     config.folder = args.folder.clone().unwrap_or(config.folder);
-    for route in &mut config.routes {
-        route.store_content |= args.store_content;
+    if let Some(are_stored) = args.store_content {
+        config.override_contents(are_stored);
     }
     Ok(config)
 }

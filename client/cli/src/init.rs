@@ -278,8 +278,7 @@ fn list_active_tokens(config: &Path) -> anyhow::Result<Vec<String>> {
 }
 
 fn check_gateway(text: &str) -> anyhow::Result<()> {
-    let settings: Settings =
-        toml::from_str(text).map_err(|error| anyhow!("{}", error.message()))?;
+    let settings = Settings::parse(text).map_err(|error| anyhow!("{}", error.message()))?;
     settings.validate().map_err(anyhow::Error::msg)
 }
 

@@ -12,7 +12,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::common::error;
-use crate::common::log::{start_file_log, start_log_at};
+use crate::common::log::{log_file, standard_error, start_log_to};
 use crate::common::output::{Lines, Output};
 use crate::common::session::block_on;
 
@@ -65,7 +65,7 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCode> {
     if arguments.on_demand {
         serve::close_inherited_descriptors();
-        let log_to = |file| start_file_log(file, LOG_FILTER);
+        let log_to = |file| start_log_to(vec![log_file(file, LOG_FILTER)]);
         block_on(serve::run_on_demand(&arguments.directory, log_to))?;
         return Ok(ExitCode::SUCCESS);
     }
@@ -78,7 +78,7 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
     options.backup = arguments.backup;
     options.as_administrator = arguments.as_administrator;
 
-    start_log_at(LOG_FILTER);
+    start_log_to(vec![standard_error(LOG_FILTER)]);
     let on_start = |started| {
         let url = gateway_url(&started);
         let printed = output.print(json!({ "gateway": url }), || describe(&options, &started));
@@ -107,7 +107,7 @@ fn describe(options: &Options, started: &Started) -> String {
     let mut row = |label: &str, value: &str| text.push(format_args!("{label:12}{value}"));
 
     if let Some(route) = started.gateway.routes.first() {
-        let prompts = if route.store_content {
+        let prompts = if route.stores_content() {
             "stored encrypted"
         } else {
             "not stored"

@@ -136,13 +136,18 @@ pub(crate) enum Command {
     /// A change needs the right `write`, and either the role `administer` or the right `admin`.
     #[command(subcommand)]
     Settings(SettingsCommand),
+    /// Print a new link that signs the administrator in to a running console.
+    ///
+    /// A link works once, within an hour, and ends the one before. The console must be that of `candor
+    /// serve` or `candor dev`, or have been started with `--link`.
+    Link,
     /// Serve the web console.
     ///
     /// Users sign in with a cluster token and act with that token's rights.
     Serve {
         #[command(flatten)]
         listen: ListenArgs,
-        /// Print a link that signs in with the token from `client.toml`.
+        /// Print a link that signs in once with the token from `client.toml`.
         #[arg(long)]
         link: bool,
         /// Let that link sign in the administrator with this token, if it may read the records.

@@ -84,6 +84,8 @@ const REPORT_LIMITS: Limits = Limits {
     time: Duration::from_mins(10),
 };
 
+const DEFAULT_FOLDER: &str = "candor-console";
+
 /// The maximum number of rows in table output.
 const TABLE_ROWS_MAX: usize = 1_000;
 
@@ -176,6 +178,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
             Ok(())
         }
         Command::ParquetToJson => parquet_rows::print(),
+        Command::Link => print_link(&arguments),
         Command::TrinoTables { location, trino } => trino::create_tables(trino, location).await,
         Command::Query { name, args, trino } if trino.is_given() => {
             let config = find_config(arguments.config.as_deref())?;
@@ -195,6 +198,29 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
         }
         _ => Box::pin(run_with_ledger(arguments)).await,
     }
+}
+
+fn print_link(arguments: &Arguments) -> anyhow::Result<()> {
+    let folders = if let Some(folder) = &arguments.folder {
+        vec![folder.clone()]
+    } else {
+        // Those of `candor serve`, of `candor dev` and of this program.
+        let config = find_config(arguments.config.as_deref())?;
+        let beside = [owner::CONSOLE_DATA, "console"].map(|name| config.with_file_name(name));
+        [beside.as_slice(), &[DEFAULT_FOLDER.into()]].concat()
+    };
+    let Some(folder) = folders.iter().find(|folder| web::link::is_served(folder)) else {
+        bail!(
+            "no console that takes links is running for this ledger: start `candor serve`, or pass \
+             the console's `--folder`"
+        );
+    };
+
+    let links = web::link::create(folder)?;
+    arguments
+        .output
+        .print(&json!({ "links": links }), &links.join("\n"));
+    Ok(())
 }
 
 async fn run_with_ledger(arguments: Arguments) -> anyhow::Result<()> {
@@ -240,7 +266,7 @@ fn default_folder(for_candor: bool, client: &Client) -> PathBuf {
         Some(ledger) if for_candor && client.tenant() == "default" => {
             ledger.config_file().with_file_name(owner::CONSOLE_DATA)
         }
-        _ => PathBuf::from("candor-console"),
+        _ => PathBuf::from(DEFAULT_FOLDER),
     }
 }
 
@@ -285,6 +311,7 @@ async fn run_with_replica(
         Command::Findings { .. }
         | Command::ParquetToJson
         | Command::Settings(_)
+        | Command::Link
         | Command::TrinoTables { .. } => {
             unreachable!("it was respelled, or has returned above")
         }

@@ -10,6 +10,7 @@ import uuid
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import candor
 from support import CANDOR, CONSOLE, free_port, run, stdout_of, wait_for, wait_until
 
 DAY_S = 86_400
@@ -120,6 +121,32 @@ class Batches(unittest.TestCase):
         erased = json.loads(stdout_of(*console("a"), "sql", sql, "--format", "json"))
         self.assertEqual(erased, {"n": 2 * 299})
         self.assertIn("reason 7", run(CANDOR, "record", "show", f"{name}-7", "--contents"))
+
+
+class Safeguard(unittest.TestCase):
+    def test_the_first_change_of_rules_that_an_earlier_release_saved_takes_a_week(self):
+        folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        ledger = folder / "ledger"
+        self.enterContext(candor.open(ledger))
+
+        def as_administrator(*command):
+            return run(CANDOR, *command, "--config", str(ledger / "administrator.toml"))
+
+        (folder / "prompt").write_text("Assess this application.")
+        loan = ["--field", "model=m", "--field", "category=loan"]
+        as_administrator("record", "add", "loan-1", *loan, "--content", f"prompt={folder}/prompt")
+
+        rules = json.dumps({"rule": [{"name": "loans", "days": 1827, "category": "loan"}]})
+        fields = ["section=retention", "revision=1", f"value={rules}"]
+        flags = [word for field in fields for word in ("--field", field)]
+        as_administrator("record", "add", "candor.settings", "--kind", "candor.setting", *flags)
+
+        shown = as_administrator("settings", "show")
+        self.assertIn("days = 1827", shown)
+        (folder / "settings.toml").write_text(shown.replace("days = 1827", "days = 0"))
+        as_administrator("settings", "set", str(folder / "settings.toml"))
+        erased = as_administrator("retention", "run", "--approver", "dpo")
+        self.assertIn("records erased: 0;", erased)
 
 
 if __name__ == "__main__":

@@ -3,7 +3,6 @@
 #[cfg(feature = "mock")]
 pub use candor_mock_upstream::MockResponse as Repeated;
 
-use crate::config::{CacheMode, Config};
 pub use crate::journal::Backlog as Left;
 use crate::price::{Money, Price};
 
@@ -17,18 +16,6 @@ pub async fn repeat(
     result.map_err(crate::gateway::GatewayError::system(&address))
 }
 
-impl Config {
-    #[doc(hidden)]
-    pub fn of_upstream(upstream: String, cache: CacheMode) -> Self {
-        Self::for_upstream(upstream, cache)
-    }
-
-    #[doc(hidden)]
-    pub fn check(&self) -> Result<(), String> {
-        self.validate()
-    }
-}
-
 impl Price {
     #[doc(hidden)]
     pub fn of(self, tokens: u64) -> Money {
@@ -39,12 +26,10 @@ impl Price {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
-    use crate::{CacheMode, Config, Journal, Left, Price};
+    use crate::{Journal, Left, Price};
 
     #[test]
     fn the_old_names_still_work() {
-        let config = Config::of_upstream("http://127.0.0.1:1/v1".to_owned(), CacheMode::All);
-        assert_eq!(config.check(), Ok(()));
         let directory = tempfile::tempdir().unwrap();
         let journal = Journal::open(directory.path()).unwrap();
         assert_eq!(journal.left(), Left::default());

@@ -44,5 +44,5 @@ pub fn ingested_records(body: &[u8]) -> Result<Vec<PendingRecord>, String> {
     let policy = candor_client::PrivacyPolicy::default();
     let lines = crate::ingest::lines::Lines::read(body)?;
     let lines: Vec<_> = lines.iter().collect();
-    crate::ingest::records::Converter::new(&policy, true).convert(&lines)
+    crate::ingest::records::Converter::new(&policy).convert(&lines)
 }

@@ -1,13 +1,12 @@
 //! The state that all calls share.
 
 use std::io;
-use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::http::request::Parts;
-use candor_client::internal::{Followed, following};
-use candor_client::{Caller, Client, ClientBuilder, ConfigError, Connection, Error, find_config};
+use candor_client::internal::{Followed, Given, following};
+use candor_client::{Caller, Client, Config, ConfigError, Error};
 use candor_journal::JournalOptions;
 use candor_macros::compiled_once;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -92,10 +91,16 @@ pub(crate) struct Gateway {
 impl Gateway {
     #[compiled_once]
     pub(crate) async fn open(
-        config: Settings,
+        mut config: Settings,
         follow_ups: mpsc::Sender<FollowUp>,
     ) -> Result<Self, GatewayError> {
         config.validate().map_err(GatewayError::Settings)?;
+        config.apply_upgrade().map_err(GatewayError::Settings)?;
+        for choice in config.open_choices() {
+            tracing::warn!("{choice}");
+        }
+        tracing::debug!("settings in force: {}", config.behaviour());
+
         let routes = config
             .routes
             .iter()
@@ -103,9 +108,13 @@ impl Gateway {
             .collect::<Result<_, _>>()
             .map_err(GatewayError::Settings)?;
 
-        let client_file = find_config(config.client.as_deref())?;
-        let client = Client::from_config(&client_file)?;
-        let authenticator = build_authenticator(&client_file, &client, config.auth.as_ref())?;
+        let given = Given {
+            config: config.client.clone(),
+            ..Given::default()
+        };
+        let connection = given.resolve()?;
+        let client = following(connection.clone(), Followed::EndpointsAndToken).build()?;
+        let authenticator = build_authenticator(connection, config.auth.as_ref());
 
         let folder = config.folder.display();
         let options = JournalOptions::default().max_bytes(config.max_journal_bytes);
@@ -149,8 +158,9 @@ impl Gateway {
     }
 
     /// Returns this gateway with other settings, and with its key files read again.
-    pub(crate) fn with_settings(&self, config: Settings) -> Result<Self, String> {
+    pub(crate) fn with_settings(&self, mut config: Settings) -> Result<Self, String> {
         config.validate()?;
+        config.apply_upgrade()?;
 
         let mut routes = Vec::new();
         for settings in &config.routes {
@@ -306,22 +316,11 @@ impl Gateway {
     }
 }
 
-fn build_authenticator(
-    client_file: &Path,
-    gateway_client: &Client,
-    auth: Option<&AuthSettings>,
-) -> Result<Authenticator, GatewayError> {
-    let mut config = candor_client::Config::read(client_file)?;
+fn build_authenticator(mut connection: Config, auth: Option<&AuthSettings>) -> Authenticator {
     // Only one client at a time can use this file, and that is the gateway's own.
-    config.checkpoint_file = None;
-
-    let builder =
-        ClientBuilder::from(config).privacy_policy(gateway_client.privacy_policy().clone());
-    let mut builder = following(builder, client_file, Followed::Endpoints);
-    if let Some(files) = Connection::read(client_file)?.tls {
-        builder = builder.tls(files);
-    }
+    connection.checkpoint_file = None;
+    let builder = following(connection, Followed::Endpoints);
 
     let grace = Duration::from_secs(auth.map_or_else(grace_s, |auth| auth.grace_s));
-    Ok(Authenticator::new(builder, grace))
+    Authenticator::new(builder, grace)
 }

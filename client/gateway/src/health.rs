@@ -49,6 +49,9 @@ pub(crate) async fn ready(State(gateway): State<Arc<Gateway>>) -> (StatusCode, S
         let line = "the ledger has rejected records: see `candor gateway dead-letters`";
         add("warning", line);
     }
+    for choice in gateway.config.open_choices() {
+        add("warning", &choice);
+    }
 
     if is_ready {
         (StatusCode::OK, text)
@@ -100,7 +103,7 @@ fn describe(problem: Problem) -> &'static str {
     match problem {
         Problem::Token => {
             "its token is unknown, expired or revoked, or lacks a right: write one with \
-             `read,append` to its token file"
+             `read,write` to its token file"
         }
         Problem::TenantKey => {
             "its tenant key is missing, retired or not registered: give it the current key ring, \

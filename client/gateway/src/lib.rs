@@ -68,13 +68,13 @@ pub use aliases::Left;
 pub use aliases::{Repeated, repeat};
 use candor_records::wire::events;
 pub use config::{
-    AuthSettings, CacheMode, CacheScope, Cloud, Config, ConfigError, EXAMPLE, McpSettings,
-    Recording, Route, RouteSettings, SemanticMode, SemanticSettings, Settings, TlsSettings,
+    AuthSettings, CacheMode, CacheScope, Cloud, ConfigError, EXAMPLE, McpSettings, Recording,
+    RouteSettings, SemanticMode, SemanticSettings, Settings, TlsSettings,
 };
 pub use gateway::GatewayError;
 pub use journal::{Backlog, Journal};
 pub use mcp::{StdioSettings, serve_stdio};
-pub use price::{ModelPrice, Money, Price};
+pub use price::{Money, Price};
 pub use server::serve;
 #[doc(hidden)]
 pub use server::serve_reloading;

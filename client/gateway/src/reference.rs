@@ -32,9 +32,7 @@ fn the_configuration_reference_is_up_to_date() {
         let setting = text.split_once(" = ").filter(|(key, _)| !key.contains(' '));
         if let Some((key, value)) = setting {
             let description = comment.join(" ");
-            let is_default = !line.starts_with("# ")
-                && !description.starts_with("Required.")
-                && !description.ends_with("If unset, false.");
+            let is_default = line.starts_with('#') && !line.starts_with("# ");
             let default = if is_default {
                 format!("`{value}`")
             } else {

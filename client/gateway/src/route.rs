@@ -285,7 +285,7 @@ mod tests {
                 "bedrock-runtime.example",
             ),
         ] {
-            let mut settings = Settings::for_upstream(format!("https://{host}"), CacheMode::Off);
+            let mut settings = Settings::for_upstream(&format!("https://{host}"), CacheMode::Off);
             let route = ActiveRoute::open(settings.routes.remove(0)).unwrap();
             assert_eq!(
                 route.url(path, &[], &HeaderMap::new()).host_str(),
@@ -338,7 +338,7 @@ mod tests {
                 "/d/chat/chat/x?v=2&q=1",
             ),
         ] {
-            let mut settings = Settings::for_upstream(upstream.to_owned(), CacheMode::Off);
+            let mut settings = Settings::for_upstream(upstream, CacheMode::Off);
             let route = ActiveRoute::open(settings.routes.remove(0)).unwrap();
             let url = route.url(path, &["q=1"], &HeaderMap::new());
             assert_eq!(url.as_str(), format!("https://a.example{expected}"));

@@ -29,11 +29,11 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// # Errors
 /// Returns [`GatewayError`] if the gateway cannot start.
 pub async fn serve(
-    config: impl Into<Settings>,
+    config: Settings,
     stop: impl Future<Output = ()> + Send + 'static,
     ready: impl FnOnce(SocketAddr),
 ) -> Result<(), GatewayError> {
-    run(config.into(), stream::empty(), stop, ready).await
+    run(config, stream::empty(), stop, ready).await
 }
 
 /// Like [`serve`], and applies the settings that `read` returns on each SIGHUP.

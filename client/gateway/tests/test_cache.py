@@ -1,4 +1,4 @@
-"""Tests what ends a cached response and who received it, with a generated gateway's rights."""
+"""Tests what ends a cached response and who received it, with no right but `invalidate`."""
 
 from __future__ import annotations
 
@@ -35,10 +35,11 @@ class Cache(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.upstream, cls.scripted = Upstream(), Scripted()
-        config = f'client = "{client_with("read,append,invalidate")}"\ncache_sessions = "shared"\n'
+        config = f'client = "{client_with("read,append,invalidate")}"\n'
         config += route("main", cls.upstream.url, cache="all")
         config += route("stateful", cls.upstream.url, cache="all", cache_sessions="separate")
         config += route("scripted", cls.scripted.url, cache="all")
+        config += route("remembers", cls.scripted.url, cache="all", cache_sessions="separate")
         cls.gateway = Gateway(config)
         cls.addClassCleanup(cls.gateway.stop)
         cls.http = httpx.Client(base_url=cls.gateway.url.removesuffix("/v1"), timeout=TIMEOUT_S)
@@ -62,6 +63,26 @@ class Cache(unittest.TestCase):
             self.send(to, {"x-session-id": uuid.uuid4().hex})
             other = self.send(to, {"x-session-id": uuid.uuid4().hex})
             self.assertEqual(other.headers["x-candor-cache"], second, to)
+
+    def test_the_upstream_gets_no_session_id_that_the_cache_key_leaves_out(self):
+        passing = {"user": "ann", "litellm_trace_id": "t-1"}
+        named = {"session_id": "s-1", "litellm_session_id": "s-1", **passing}
+        named["metadata"] = {"conversation_id": "s-1", "team": "a", "session_id": "s-1"}
+        headers = {"x-session-id": "s-1", "x-openwebui-chat-id": "s-1", "x-trace-id": "t-1"}
+
+        def forwarded(to, **more):
+            self.model = uuid.uuid4().hex
+            self.send(to, {**headers, **more}, **named)
+            request = self.scripted.requests[-1]
+            body = json.loads(request.body)
+            sent = [name for name in headers if name in request.headers]
+            return {name: body[name] for name in named if name in body}, sent
+
+        hidden = {**passing, "metadata": {"team": "a"}}
+        self.assertEqual(forwarded("scripted"), (hidden, ["x-trace-id"]))
+        uncached = {"cache-control": "no-store"}
+        self.assertEqual(forwarded("scripted", **uncached), (named, list(headers)))
+        self.assertEqual(forwarded("remembers"), (named, list(headers)))
 
     def test_a_response_can_be_refreshed_more_often_than_it_could_be_revoked(self):
         for _ in range(34):

@@ -5,23 +5,25 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use candor_client::find::{Access, RecordFilter, Wanted};
-use candor_client::internal::{Followed, following};
+use candor_client::internal::{Followed, Given, following};
 use candor_client::{
-    AnchorOptions, CandidateReview, ChangeOptions, Client, ClientBuilder, ComputeOptions, Config,
-    Environment, ErasureTarget, Error, Flights, GetOptions, LedgerDirectory, LocalLedger, Lookup,
-    Moment, NewRecord, Recording, RetractionTarget, Search, SetItem, SetOptions, TlsFiles, WaitFor,
+    AnchorOptions, CandidateReview, ChangeOptions, Client, ComputeOptions, Config, Environment,
+    ErasureTarget, Error, Flights, GetOptions, LedgerDirectory, LocalLedger, Lookup, Moment,
+    NewRecord, Recording, RetractionTarget, Search, SetItem, SetOptions, WaitFor,
 };
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Model, Op, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
+use candor_records::privacy::without_digest_copies;
 use candor_records::schema::{RecordFields, RecordKind, field};
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 
+use crate::arguments::Arguments;
 use crate::cache::{self, Beginning, Computation, Target};
 use crate::call::{self, Call};
 use crate::draft::{Draft, RawRecord, parse_subject};
@@ -38,17 +40,13 @@ const CONFIG_NAME: &str = "client.toml";
 /// Returns whether a connection without arguments has a configuration to read.
 #[pyfunction]
 pub(crate) fn has_default_config() -> bool {
-    candor_client::find_config(None).is_ok()
+    Given::default().file().is_ok()
 }
 
 /// A connection to a cluster, with a separate SDK client for each process.
 #[pyclass(frozen, module = "candor")]
 pub(crate) struct Connection {
-    /// The absolute path of the configuration.
-    path: PathBuf,
-    settings: Config,
-    pub(crate) privacy: candor_client::PrivacyPolicy,
-    tls: Option<TlsFiles>,
+    pub(crate) settings: Config,
     is_async: bool,
     client: PerProcess<Client>,
     /// The absolute path of the local ledger, if the configuration belongs to one.
@@ -59,46 +57,36 @@ pub(crate) struct Connection {
 
 #[pymethods]
 impl Connection {
-    /// Reads the configuration without connecting. With `create`, `config` is the directory of a
+    /// Reads the configuration without connecting. With `create`, its `config` is the directory of a
     /// local ledger that need not exist yet.
     #[new]
-    fn new(
-        py: Python<'_>,
-        config: Option<PathBuf>,
-        endpoint: Option<String>,
-        timeout: Option<f64>,
-        is_async: bool,
-        create: bool,
-    ) -> PyResult<Self> {
+    fn new(py: Python<'_>, arguments: Arguments, is_async: bool, create: bool) -> PyResult<Self> {
         let raise = |error: Error| to_exception(py, &error);
-        let mut path = match config {
-            Some(directory) if create => directory.join(CONFIG_NAME),
-            config => candor_client::find_config(config.as_deref())
-                .map_err(|error| raise(error.into()))?,
+        let timeout = arguments.timeout;
+        let mut given = arguments.into_given().map_err(raise)?;
+        given.config = match &given.config {
+            Some(directory) if create => Some(directory.join(CONFIG_NAME)),
+            _ => given.file().map_err(|error| raise(error.into()))?,
         };
 
+        // A directory's client dials its server, whatever address it was given.
         let ledger = LedgerShare::default();
         let mut directory = None;
-        if create || LedgerDirectory::exists_beside(&path) {
+        if let Some(path) = &mut given.config
+            && given.address.is_none()
+            && (create || LedgerDirectory::exists_beside(path))
+        {
             // The certificate is read again after a fork or a `close`, perhaps in another directory.
-            path = std::path::absolute(path)?;
+            *path = std::path::absolute(&*path)?;
             directory = path.parent().map(Path::to_owned);
         }
         if let Some(directory) = &directory {
             ledger.open(py, directory)?;
         }
 
-        let mut settings = Config::read(&path).map_err(|error| raise(error.into()))?;
-        let tls = candor_client::Connection::read(&path)
-            .map_err(|error| raise(error.into()))?
-            .tls;
-        let privacy =
-            candor_client::read_privacy_policy(&path).map_err(|error| raise(error.into()))?;
-
-        if let Some(endpoint) = endpoint {
-            settings.endpoints.retain(|other| *other != endpoint);
-            settings.endpoints.insert(0, endpoint);
-        }
+        let mut settings = given.resolve().map_err(|error| raise(error.into()))?;
+        // The package raises the warnings as `CandorWarning`.
+        settings.privacy = settings.privacy.quiet();
 
         if let Some(seconds) = timeout {
             let timeout = Duration::try_from_secs_f64(seconds)
@@ -107,11 +95,7 @@ impl Connection {
         }
 
         let connection = Self {
-            path: std::path::absolute(path)?,
             settings,
-            // The package raises the warnings as `CandorWarning`.
-            privacy: privacy.quiet(),
-            tls,
             is_async,
             client: PerProcess::new(),
             directory,
@@ -154,9 +138,9 @@ impl Connection {
     /// itself are not kept as a caller's are.
     fn draft(&self, record: RawRecord, has_own_digests: bool) -> Draft {
         if has_own_digests {
-            return Draft::new(record, &self.privacy.clone().with_digests(false));
+            return Draft::new(record, &without_digest_copies(&self.settings.privacy));
         }
-        Draft::new(record, &self.privacy)
+        Draft::new(record, &self.settings.privacy)
     }
 
     fn fingerprint(&self, py: Python<'_>, fields: &Fields) -> PyResult<String> {
@@ -772,14 +756,10 @@ impl Connection {
                 environment = environment.with_local_ledger(LocalLedger::clone(&ledger));
             }
 
-            let builder = ClientBuilder::from(self.settings.clone())
-                .privacy_policy(self.privacy.clone())
-                .environment(environment);
-            let mut builder = following(builder, &self.path, Followed::EndpointsAndToken);
-            if let Some(files) = &self.tls {
-                builder = builder.tls(files.clone());
-            }
-            builder.build().map_err(|error| to_exception(py, &error))
+            following(self.settings.clone(), Followed::EndpointsAndToken)
+                .environment(environment)
+                .build()
+                .map_err(|error| to_exception(py, &error))
         };
         Ok(self.client.get(make)?.value.clone())
     }

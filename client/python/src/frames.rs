@@ -39,7 +39,7 @@ impl FrameMapper {
         connection: &Connection,
         rows: Vec<String>,
     ) -> PyResult<(Vec<RawRow>, Vec<String>)> {
-        let mapped = py.detach(|| self.0.map(&rows, &connection.privacy));
+        let mapped = py.detach(|| self.0.map(&rows, &connection.settings.privacy));
         let (rows, warnings) = mapped.map_err(PyValueError::new_err)?;
         let rows = rows.into_iter().map(|row| (row.converted, row.recognised));
         Ok((rows.collect(), warnings))

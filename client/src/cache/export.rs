@@ -232,7 +232,7 @@ pub fn unproved_outputs(file: &EvidenceFile, entry: Option<Seq>) -> Vec<String> 
         }
 
         let why = if needs_tenant_key(&write) {
-            "it was stored without `output_keys`, so only the tenant's key opens it"
+            "it was stored without a key of its own, so only the tenant's key opens it"
         } else {
             "it is erased or removed"
         };

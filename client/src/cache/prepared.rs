@@ -53,7 +53,7 @@ pub(super) enum AliasKind {
 }
 
 impl PreparedSet {
-    /// Prepares an item in the form that the client's settings and the ledger's rules call for.
+    /// Prepares an item in the form that the ledger's rules call for.
     ///
     /// # Errors
     /// Also fails if the output is too large. A node would drop the connection, leaving the outcome
@@ -63,7 +63,7 @@ impl PreparedSet {
         state: &TenantState,
         plain: SetItem,
     ) -> Result<Self, FieldError> {
-        let form = if inner.has_output_keys && state.has_result_service() {
+        let form = if state.has_result_service() {
             OutputForm::OwnKey(0)
         } else {
             OutputForm::Shared

@@ -7,7 +7,7 @@ use candor_ledger::entry::tenant::{self, COMMITMENT_FIELD, KEY_FIELD, PERSONS_FI
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::packing::Dependencies;
-use candor_records::privacy::{PrivacyPolicy, Storage};
+use candor_records::privacy::{Storage, intake_policy};
 use candor_records::timeline::seconds;
 use candor_records::view::Record;
 
@@ -122,8 +122,8 @@ pub(super) fn permanent_fields(records: &[Record<'_>]) -> String {
                 continue;
             }
 
-            let is_sensitive = PrivacyPolicy::default().storage(&record.body.kind, &name, &value)
-                == Storage::Erasable;
+            let is_sensitive =
+                intake_policy().storage(&record.body.kind, &name, &value) == Storage::Erasable;
             let name = escaped(&name).to_string();
             if is_sensitive {
                 sensitive.insert(name);

@@ -141,8 +141,8 @@ impl ErasurePreview {
         if self.other_results > 0 {
             let results = counted(self.other_results, "cached result");
             sentences.push(format!(
-                "It would also take {results} of other requests, because equal outputs share a \
-                 stored value unless `output_keys` is on."
+                "It would also take {results} of other requests, because equal outputs that were \
+                 stored without keys of their own share one value."
             ));
         }
         if !self.losing_answers.is_empty() {

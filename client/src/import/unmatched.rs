@@ -102,7 +102,7 @@ impl Client {
             if record.is_a(RecordKind::Outcome) {
                 outcomes.insert(subject);
                 remarks.insert(subject);
-            } else if record.is_a(RecordKind::Review) && self.privacy.joins_chats() {
+            } else if record.is_a(RecordKind::Review) {
                 remarks.insert(subject);
             }
         }

@@ -149,8 +149,7 @@ async fn join(
     mut records: Vec<&mut NewRecord>,
     joining: Joining,
 ) -> Result<Vec<String>, Error> {
-    let has_work = joining.may_repeat || client.privacy.joins_chats();
-    if !has_work || records.iter().all(|record| typed_id(record).is_none()) {
+    if records.iter().all(|record| typed_id(record).is_none()) {
         return Ok(Vec::new());
     }
 
@@ -172,9 +171,6 @@ async fn try_to_join(
 
     if joining.may_repeat {
         follow_earlier_copies(client, records).await?;
-    }
-    if !client.privacy.joins_chats() {
-        return Ok(Vec::new());
     }
 
     let mut ids: BTreeSet<_> = records

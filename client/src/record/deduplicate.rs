@@ -177,8 +177,8 @@ impl Deduplicator {
                 self.client.any_stored_form(record, fields, &is_known)
             };
             let is_known_as_released = || {
-                let released = parsed.released_fields.as_ref();
-                released.is_some_and(|fields| has_any(fields, &identity))
+                let mut released = parsed.released_fields.iter();
+                released.any(|fields| has_any(fields, &identity))
             };
             let is_duplicate = !known.is_empty()
                 && (has_any(&fields, &identity)

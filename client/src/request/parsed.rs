@@ -11,6 +11,7 @@ use candor_ledger::fingerprint::FieldError;
 use candor_records::intake::{self, Intake};
 use candor_records::json::{self, ExactMembers};
 use candor_records::privacy::PrivacyPolicy;
+use candor_records::privacy::intake_policy;
 use candor_records::warnings::Warning;
 
 use super::record::{NewContent, NewRecord, invalid};
@@ -39,8 +40,8 @@ pub struct ParsedRecord {
     pub warnings: Vec<Warning>,
     /// By role, contents that are compressed already. A packer checks each before it uses it.
     pub compressed: BTreeMap<String, Bytes>,
-    /// The permanent fields that 0.2.0 stored for the same call, if it read them differently.
-    pub(crate) released_fields: Option<Object>,
+    /// The permanent fields that earlier releases stored for the same call, where they differ.
+    pub(crate) released_fields: Vec<Object>,
     /// Whether it was looked up already if it belongs to a chat.
     pub(crate) is_placed: bool,
 }
@@ -89,7 +90,13 @@ impl ParsedRecord {
             has_erasable = true;
         }
 
-        let released_fields = intake.released_fields(policy);
+        let mut released_fields = Vec::from_iter(intake.released_fields(policy));
+        if must_divide {
+            // Without `permanent_fields`, those left the fields as the intake has divided them.
+            released_fields.push(intake.permanent());
+            released_fields.extend(intake.released_fields(&intake_policy()));
+        }
+
         let mut warnings = intake.permanent_warnings(policy);
         warnings.extend(intake.kind_warning(&record.subject));
         if must_divide {
@@ -169,7 +176,7 @@ mod tests {
         let erasable = ["agent", "score", "step_name"].map(str::to_owned);
         let policies = [
             PrivacyPolicy::default(),
-            PrivacyPolicy::strict(&[]).with_erasable(&erasable),
+            PrivacyPolicy::default().with_erasable(&erasable),
             PrivacyPolicy::strict(&listed),
         ];
 

@@ -55,9 +55,6 @@ pub struct TenantKey {
     secrets: Option<Secrets>,
     /// The other keys of this key's ring, oldest first.
     earlier: Vec<Arc<TenantKey>>,
-    /// The setting `output_keys`. A [`Config`](crate::Config) cannot gain a field, so its key
-    /// carries it.
-    pub(crate) has_output_keys: bool,
 }
 
 /// The parts of a key that cannot be derived from an auditor's key.
@@ -134,7 +131,6 @@ impl TenantKey {
                 check: OnceLock::new(),
                 secrets: None,
                 earlier: Vec::new(),
-                has_output_keys: false,
             })
         };
         read()
@@ -218,8 +214,8 @@ impl TenantKey {
 
     /// Encrypts an output together with its media type. Returns the media type to record and the
     /// ciphertext. Anyone with the key can use this to check whether a recorded `output_hash`
-    /// belongs to a given output, unless that has a key of its own
-    /// ([`ClientBuilder::output_keys`](crate::ClientBuilder::output_keys)).
+    /// belongs to a given output, unless that has a key of its own, as all have from version 6 of
+    /// the rules on.
     ///
     /// The ciphertext is longer than the output by 17 bytes plus the length of the media type.
     ///
@@ -291,7 +287,6 @@ impl TenantKey {
             check: self.check.clone(),
             secrets: None,
             earlier: Vec::new(),
-            has_output_keys: false,
         }
     }
 
@@ -326,7 +321,6 @@ impl TenantKey {
             check: OnceLock::new(),
             secrets: Some(Secrets { root, value }),
             earlier: Vec::new(),
-            has_output_keys: false,
         })
     }
 

@@ -11,6 +11,7 @@ use candor_ledger::search_names;
 use candor_records::intake::{self, Intake};
 use candor_records::json::{Exact, ExactMembers, parse_fields};
 pub(crate) use candor_records::packing::KEY_ROLE;
+use candor_records::privacy::intake_policy;
 use candor_records::privacy::{ERASABLE_FIELDS_ROLE, PrivacyPolicy};
 use candor_records::schema::RecordFields;
 use candor_records::{MappedRecord, schema_of};
@@ -199,7 +200,7 @@ impl NewRecord {
         let mut record = self.without_originals();
         intake.resume_erasable(record.take_erasable_fields());
 
-        let (permanent, erasable) = intake.into_released(&PrivacyPolicy::default());
+        let (permanent, erasable) = intake.into_released(&intake_policy());
         record.record = permanent;
         if erasable != Object::new() {
             // That release had the erasable fields before the caller's own contents.
@@ -376,10 +377,6 @@ mod tests {
         for (policy, expected) in [
             (
                 PrivacyPolicy::default(),
-                format!(r#"{{"features":{value}}}"#),
-            ),
-            (
-                PrivacyPolicy::strict(&[]),
                 format!(r#"{{"features":{value},"own":{value},"rate":0.10}}"#),
             ),
             (

@@ -31,8 +31,9 @@ use tonic::{Request, Response, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
 use crate::config::ConfigError;
+use crate::config::given::tls_from_environment;
 use crate::dial::CONNECT_TIMEOUT;
-use crate::environment::{Environment, tls_from_environment};
+use crate::environment::Environment;
 use crate::error::Error;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::transport::reachability::Reachability;

@@ -31,22 +31,28 @@ pub enum Followed {
 }
 
 pub(crate) struct FollowedConfig {
-    path: PathBuf,
-    followed: Followed,
+    /// The configuration that lists the endpoints.
+    path: Option<PathBuf>,
+    token_file: Option<PathBuf>,
     next_check: Mutex<Instant>,
     /// The addresses that the file listed last. It is locked during a check.
     listed: tokio::sync::Mutex<Vec<String>>,
 }
 
 impl FollowedConfig {
-    pub(crate) fn new(path: PathBuf, followed: Followed, listed: Vec<String>) -> Self {
-        Self {
+    /// Returns `None` if there is no file to follow.
+    pub(crate) fn new(
+        path: Option<PathBuf>,
+        token_file: Option<PathBuf>,
+        listed: Vec<String>,
+    ) -> Option<Self> {
+        (path.is_some() || token_file.is_some()).then(|| Self {
             path,
-            followed,
+            token_file,
             // The builder may be much older than the client.
             next_check: Mutex::new(Instant::now()),
             listed: tokio::sync::Mutex::new(listed),
-        }
+        })
     }
 
     /// Returns `true` to one caller in each interval.
@@ -64,12 +70,13 @@ impl FollowedConfig {
     #[compiled_once]
     pub(crate) async fn check(&self, endpoints: &Endpoints, tenant: &str) {
         let mut listed = self.listed.lock().await;
-        let Ok(connection) = Connection::read(&self.path) else {
-            return;
-        };
 
         // A directory's server is found through the directory.
-        if connection.endpoints != *listed && endpoints.local_ledger().is_none() {
+        if endpoints.local_ledger().is_none()
+            && let Some(path) = &self.path
+            && let Ok(connection) = Connection::read(path)
+            && connection.endpoints != *listed
+        {
             match endpoints.replace(&listed, &connection.endpoints) {
                 Ok(()) => tracing::info!("switched to the new `endpoints`"),
                 Err(error) => tracing::warn!(problem = %error, "cannot use the new `endpoints`"),
@@ -77,9 +84,8 @@ impl FollowedConfig {
             *listed = connection.endpoints;
         }
 
-        if self.followed == Followed::EndpointsAndToken
-            && let Some(file) = connection.token_file
-            && let Ok(text) = read_text(&file)
+        if let Some(file) = &self.token_file
+            && let Ok(text) = read_text(file)
             && !text.trim().is_empty()
         {
             match endpoints.adopt_token(text.trim(), tenant).await {

@@ -55,7 +55,6 @@ pub(crate) struct Inner {
     /// The last key of `key_ring`.
     pub(crate) tenant_key: Option<Arc<TenantKey>>,
     pub(crate) key_ring: Option<KeyRing>,
-    pub(crate) has_output_keys: bool,
     pub(crate) register: RegisterCache,
     pub(crate) outage: Outage,
     pub(crate) max_age: Duration,

@@ -14,17 +14,17 @@ const INTRODUCTION: &str = r#"# Client configuration
 `client.toml` tells a client which nodes to contact and which keys to trust. The Rust SDK, the Python package, the `candor` command, the gateway and the console all read this format.
 
 ```toml
+version = 2
 endpoints = ["https://node-1:7401", "https://node-2:7401", "https://node-3:7401"]
 tenant = "acme"
 token_file = "token"
 policy_file = "policy"
 tenant_key_file = "tenant.key"
-permanent_fields = []
 checkpoint_file = "checkpoint.note"
 ca_file = "ca.crt"
 ```
 
-A client uses the first of: the path that it is given (`--config`), `$CANDOR_CONFIG`, and `./.candor-dev/client.toml`, which `candor dev` writes. A directory stands for the `client.toml` in it. Relative paths in the file are resolved against the file's directory. Unknown keys are rejected.
+A client uses the first of: the path that it is given (`--config`), `$CANDOR_CONFIG` or [the variables that replace a file](../operate/configuration.md#without-a-file), and `./.candor-dev/client.toml`, which `candor dev` writes. A directory stands for the `client.toml` in it. Relative paths in the file are resolved against the file's directory. Unknown keys are rejected.
 
 ## Keys
 
@@ -83,7 +83,8 @@ fn the_client_configuration_reference_is_up_to_date() {
     let mut page = INTRODUCTION.to_owned();
     let mut keys = BTreeSet::new();
     for (line, description) in documented_lines(fields) {
-        let (key, rust_type) = line.trim_end_matches(',').split_once(": ").unwrap();
+        let field = line.trim_start_matches("pub ").trim_end_matches(',');
+        let (key, rust_type) = field.split_once(": ").unwrap();
         assert!(!description.is_empty(), "`{key}` needs a doc comment");
         let (required, rust_type) = match rust_type.strip_prefix("Option<") {
             Some(inner) => ("no", inner.strip_suffix('>').unwrap()),

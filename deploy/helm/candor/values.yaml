@@ -118,18 +118,15 @@ policy: ""
 tenant: ""
 # The custom record fields that are permanent. All others are erasable.
 permanentFields: []
-# The settings `output_keys`, `keep_person_ids`, `keep_answers` and `join_chats` of client.toml.
-# `candor ops init` turns them on.
-outputKeys: false
-keepPersonIds: false
-keepAnswers: false
-joinChats: false
+# The settings `keep_person_ids` and `keep_answers` of client.toml, which are on unless you set these.
+# keepPersonIds: false
+# keepAnswers: false
 
 gateway:
   enabled: false
   # Each pod has its own journal. Before you lower this, check that `candor_gateway_waiting_calls` is 0.
   replicas: 2
-  # Its token needs `read,append,invalidate`. Add the providers' keys.
+  # Its token needs `read,write`. Add the providers' keys.
   secret: candor-gateway
   # The `[auth]` and `[[routes]]` of gateway.toml, and any other key but `listen`, `client`, `folder` and `tls`.
   config: ""
@@ -145,7 +142,7 @@ gateway:
 
 console:
   enabled: false
-  # Its token needs `audit,append`.
+  # Its token needs `audit,write`.
   secret: candor-console
   # Read-only files in the console's directory, such as `fairness.toml`, by name.
   files: {}

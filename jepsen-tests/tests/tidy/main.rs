@@ -136,6 +136,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
             "candor-client",
             "candor-ledger",
             "candor-node",
+            "candor-records",
             "candor-runtime",
             "candor-services",
             "candor-storage",

@@ -16,6 +16,7 @@ use crate::json::{self, Exact, ExactMembers};
 use crate::mapping::convert;
 use crate::mapping::convert::{Converted, is_missing};
 use crate::privacy::{AGENT_FIELD, Fields, PrivacyPolicy, Storage, is_identifier};
+use crate::privacy::{intake_policy, without_digest_copies};
 use crate::schema::{ModelEvent, RecordKind, field};
 use crate::warnings::{NO_ZONE, Warning, about_erasable};
 use crate::{MappedRecord, apply_aliases, names, persons, typed};
@@ -121,7 +122,7 @@ impl<'r> Intake<'r> {
         reader.check_lists(&fields.permanent)?;
         notes::keep_unmeasured_failure(reader.kind, &mut fields);
 
-        PrivacyPolicy::default().apply(reader.kind, &mut fields);
+        intake_policy().apply(reader.kind, &mut fields);
         let mut intake = Self {
             reader,
             fields,
@@ -237,7 +238,7 @@ impl<'r> Intake<'r> {
         for note in NOTES {
             self.fields.permanent.remove(note);
         }
-        self.apply(&policy.clone().with_digests(false));
+        self.apply(&without_digest_copies(policy));
         (self.permanent(), json::to_canonical(&self.fields.erasable))
     }
 
@@ -368,7 +369,7 @@ impl<'r> Intake<'r> {
 
         let is_valid = field == name
             && has_form(field_type, value)
-            && PrivacyPolicy::default().storage(kind, field, value) != Storage::Erasable;
+            && intake_policy().storage(kind, field, value) != Storage::Erasable;
         (!is_valid).then_some(field_type)
     }
 }

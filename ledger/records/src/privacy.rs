@@ -115,8 +115,8 @@ impl Fields {
     }
 }
 
-/// Decides how each field is stored.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// Decides how each field is stored. By default, every custom field is erasable.
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "they are independent settings"
@@ -124,7 +124,7 @@ impl Fields {
 pub struct PrivacyPolicy {
     /// Custom fields that the user wants to be permanent, in snake case.
     listed: BTreeSet<String>,
-    /// Every other custom field is erasable.
+    /// Every other custom field is erasable. Only [`intake_policy`] lacks this.
     is_strict: bool,
     /// Fields that the schemas gained in 0.2.0, and that the user wants to be erasable.
     erasable: BTreeSet<String>,
@@ -132,18 +132,48 @@ pub struct PrivacyPolicy {
     is_quiet: bool,
     keeps_person_ids: bool,
     keeps_digests: bool,
-    joins_chats: bool,
     keeps_answers: bool,
+}
+
+impl Default for PrivacyPolicy {
+    fn default() -> Self {
+        Self {
+            is_strict: true,
+            keeps_person_ids: true,
+            keeps_digests: true,
+            keeps_answers: true,
+            ..intake_policy()
+        }
+    }
+}
+
+/// Returns the policy that divides a record before a client's list is known, by names and values
+/// alone. The digests by which stored records are recognised depend on it.
+pub fn intake_policy() -> PrivacyPolicy {
+    PrivacyPolicy {
+        listed: BTreeSet::new(),
+        is_strict: false,
+        erasable: BTreeSet::new(),
+        is_quiet: false,
+        keeps_person_ids: false,
+        keeps_digests: false,
+        keeps_answers: false,
+    }
+}
+
+/// Returns a policy for records whose digests Candor has computed. Only a caller's own digest, which
+/// the entry has in keyed form, is also kept among the erasable fields.
+pub fn without_digest_copies(policy: &PrivacyPolicy) -> PrivacyPolicy {
+    PrivacyPolicy {
+        keeps_digests: false,
+        ..policy.clone()
+    }
 }
 
 impl PrivacyPolicy {
     /// Creates a policy under which only these custom fields are permanent.
     pub fn strict(permanent_fields: &[String]) -> Self {
-        Self {
-            is_strict: true,
-            ..Self::default()
-        }
-        .with_permanent(permanent_fields)
+        Self::default().with_permanent(permanent_fields)
     }
 
     /// Lists more custom fields as permanent.
@@ -177,27 +207,6 @@ impl PrivacyPolicy {
     /// Returns what [`with_answers`](Self::with_answers) has set.
     pub fn keeps_answers(&self) -> bool {
         self.keeps_answers
-    }
-
-    /// Sets whether a caller's own digest, which the entry has only in keyed form, is also kept
-    /// among the erasable fields.
-    #[must_use]
-    pub fn with_digests(mut self, are_kept: bool) -> Self {
-        self.keeps_digests = are_kept;
-        self
-    }
-
-    /// Sets whether a review or an outcome is stored in the one chat or call that its ID leads to,
-    /// if that ID has no records of its own. The ID, which may be personal, is then not permanent.
-    #[must_use]
-    pub fn with_joined_chats(mut self, are_joined: bool) -> Self {
-        self.joins_chats = are_joined;
-        self
-    }
-
-    /// Returns what [`with_joined_chats`](Self::with_joined_chats) has set.
-    pub fn joins_chats(&self) -> bool {
-        self.joins_chats
     }
 
     /// Returns the permanent fields that are to be kept among the erasable ones too.

@@ -549,7 +549,10 @@ fn personal_data_that_a_caller_names_is_erasable_unless_it_is_listed() {
                           "payee": "DE89370400440532013000", "paid_with": 4_111_111_111_111_111_u64, "from": "10.1.2.3",
                           "details": {"last_name": "Q"}, "note": "late", "purpose": "write to orla@example.org",
                           "human_decision": "Dear Orla Quillfeather, we regret to decline your loan"});
-    for (fields, erasable) in [(&permanent, &json!({})), (&personal, &personal)] {
+    for (fields, erasable) in [
+        (&permanent, &json!({"cache_age": 3})),
+        (&personal, &personal),
+    ] {
         assert_eq!(
             Value::from(explicit(&PrivacyPolicy::default(), fields).erasable),
             *erasable
@@ -560,10 +563,6 @@ fn personal_data_that_a_caller_names_is_erasable_unless_it_is_listed() {
     assert_eq!(
         Value::from(explicit(&strict, &personal).permanent),
         json!({"dateOfBirth": "1984-02-29"})
-    );
-    assert_eq!(
-        Value::from(explicit(&strict, &permanent).erasable),
-        json!({"cache_age": 3})
     );
 
     let seed = json!({"modelId": "m", "traceId": "t 7", "affectedUserId": 58, "userId": "u", "inputFeatures": {"a": 1}});

@@ -131,29 +131,3 @@ fn a_field_that_was_erasable_is_permanent_only_with_a_warning_or_by_choice() {
         assert_eq!(erasable.storage(kind, field, &json!(7)), Storage::Erasable);
     }
 }
-
-#[test]
-fn without_a_list_only_what_was_erasable_gets_a_warning() {
-    for (kind, record, expected) in [
-        ("decision", json!({"score": 7}), 0),
-        ("decision", json!({"score": 7, "capture": "shipped"}), 1),
-        (
-            "decision",
-            json!({"score": 7, "source_id": "sha3-256:00"}),
-            1,
-        ),
-        ("guardrail", json!({"status": "told Ann"}), 1),
-        ("tool", json!({"mcp_client": "Ann Lee"}), 1),
-        (
-            "tool",
-            json!({"mcp_client": "My IDE", "capture": "gateway"}),
-            0,
-        ),
-    ] {
-        assert_eq!(
-            warning_count(&PrivacyPolicy::default(), kind, &record),
-            expected,
-            "{record}"
-        );
-    }
-}

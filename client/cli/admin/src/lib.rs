@@ -13,6 +13,7 @@ pub mod cluster;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod doctor;
+pub mod files;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod init;

@@ -124,7 +124,7 @@ impl Finder<'_> {
     /// Returns whether an index service is configured and has answered.
     async fn search_index(&mut self, connection: &Connection) -> anyhow::Result<bool> {
         let variable = std::env::var("CANDOR_INDEX").ok();
-        let configured = candor_client::Connection::read(&connection.file()?)?.index;
+        let configured = connection.settings()?.index;
         let Some(endpoint) = variable.filter(|value| !value.is_empty()).or(configured) else {
             return Ok(false);
         };

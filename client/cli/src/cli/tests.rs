@@ -281,7 +281,11 @@ fn every_released_command_and_flag_reaches_the_same_action() {
                         .unwrap_or_default()
                         .contains(&name)
             });
-            let takes_value = argument.map(|argument| argument.get_action().takes_values());
+            // A flag may have gained a value that only `=` can attach.
+            let takes_value = argument.map(|argument| {
+                let is_attached = argument.is_require_equals_set();
+                argument.get_action().takes_values() && (flag.ends_with('=') || !is_attached)
+            });
             assert_eq!(takes_value, Some(flag.ends_with('=')), "{former}{flag}");
         }
     }

@@ -30,13 +30,6 @@ mod third_parties;
 
 const START_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// What the newest rules allow, and existing configurations do not ask for yet.
-const AFTER_UPGRADE: &str = "\
-To prove and erase each cached output by itself, first update every client and gateway, and then
-set `output_keys = true` in their client.toml. `keep_person_ids = true` lets
-`candor cache recipients` name people. With `join_chats = true`, a review under a session's ID
-counts in that chat's verdict. With `keep_answers = true`, a call through the cache keeps its answer.";
-
 #[derive(Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -237,7 +230,7 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
                 let fields = json!({ "rules": response.rules, "seq": response.seq });
                 output.print(fields, || match response.seq {
                     Some(seq) => format!(
-                        "rules version {} is active from entry {seq}\n{AFTER_UPGRADE}",
+                        "rules version {} is active from entry {seq}",
                         response.rules
                     ),
                     None => format!("rules version {} is already active", response.rules),

@@ -1,9 +1,10 @@
 //! The flags and the output that `candor ops tenant` and `candor token` share.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use candor_client::{Client, Config};
+use candor_client::{Client, Config, TenantKey};
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
 use clap::Args;
@@ -42,6 +43,20 @@ impl AdminFlags {
 
     pub(crate) fn client(&self) -> anyhow::Result<Client> {
         Ok(self.connection.builder(self.settings()?)?.build()?)
+    }
+
+    /// Returns a client that acts as another tenant, with a token for it.
+    pub(crate) fn client_of(
+        &self,
+        tenant: &str,
+        token: &str,
+        key: Option<Arc<TenantKey>>,
+    ) -> anyhow::Result<Client> {
+        let mut settings = self.settings()?;
+        tenant.clone_into(&mut settings.tenant);
+        settings.token = Some(token.to_owned());
+        settings.tenant_key = key;
+        Ok(self.connection.builder(settings)?.build()?)
     }
 }
 

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use candor_client::internal::is_described_by_variables;
 use candor_client::owner::{find_config, other_config};
-use candor_client::{Client, ClientBuilder, Config, Error, KeyError, TlsFiles};
+use candor_client::{Client, ClientBuilder, Config, ConfigError, Error, KeyError, TlsFiles};
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::Fingerprint;
 pub(crate) use candor_services::files::read_text;
@@ -19,8 +20,8 @@ use crate::common::{duration, local_ledger};
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
-    /// A ledger's directory, or a client configuration file. Default: `$CANDOR_CONFIG`, then
-    /// `./.candor-dev/client.toml`, then `./ledger`.
+    /// A ledger's directory, or a client configuration file. Default: `$CANDOR_CONFIG` or
+    /// `$CANDOR_ADDRESS`, then `./.candor-dev/client.toml`, then `./ledger`.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Timeout for a request, including retries. Default: `timeout_ms` in the configuration.
@@ -97,7 +98,11 @@ impl Connection {
 
     /// Reads the client configuration and applies `--timeout`.
     pub(crate) fn settings(&self) -> anyhow::Result<Config> {
-        let mut config = Config::read(&self.file()?)?;
+        let mut config = if self.uses_variables() {
+            Config::from_env()?
+        } else {
+            Config::read(&self.file()?)?
+        };
         config.timeout = self.timeout.or(config.timeout);
         Ok(config)
     }
@@ -109,9 +114,13 @@ impl Connection {
         Ok(local_ledger::served_path(file))
     }
 
-    /// Whether there is a client configuration.
+    /// Whether there is a client configuration, even one that cannot be used.
     pub(crate) fn is_configured(&self) -> bool {
-        find_config(self.config.as_deref()).is_ok()
+        find_config(self.config.as_deref()) != Err(ConfigError::NotFound)
+    }
+
+    fn uses_variables(&self) -> bool {
+        self.config.is_none() && is_described_by_variables()
     }
 
     /// Builds a client from the configuration.
@@ -121,11 +130,8 @@ impl Connection {
 
     /// Returns a client builder for `settings`, with the TLS flags applied.
     pub(crate) fn builder(&self, settings: Config) -> anyhow::Result<ClientBuilder> {
-        let policy = candor_client::read_privacy_policy(&self.file()?)?;
-        let builder = ClientBuilder::from(settings)
-            .privacy_policy(policy)
-            .environment(local_ledger::environment());
-        Ok(match self.tls.files(Some(&self.file()?))? {
+        let builder = ClientBuilder::from(settings).environment(local_ledger::environment());
+        Ok(match self.tls.files(None)? {
             Some(files) => builder.tls(files),
             None => builder,
         })

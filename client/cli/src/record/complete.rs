@@ -181,7 +181,7 @@ impl EvidenceArgs {
         let variable = std::env::var(INDEX_VARIABLE)
             .ok()
             .filter(|value| !value.is_empty());
-        let configured = candor_client::Connection::read(&connection.file()?)?.index;
+        let configured = connection.settings()?.index;
 
         let missing = || {
             Usage(format!(

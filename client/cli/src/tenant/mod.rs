@@ -1,23 +1,20 @@
 //! `candor ops tenant`: tenants, their usage and quotas, and their removal.
 
+mod create;
 mod remove;
 mod size;
 mod usage;
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::bail;
-use candor_client::TenantKey;
 use clap::{Args, Subcommand};
 use indicatif::BinaryBytes;
 use serde_json::json;
 
 use self::size::Quota;
 use crate::common::admin::AdminFlags;
-use crate::common::output::{Lines, Output};
-use crate::common::secrets::{fill_random, write_secret};
+use crate::common::output::Output;
 use crate::common::session;
 
 /// Create and remove tenants, and manage their usage and quotas.
@@ -27,7 +24,7 @@ use crate::common::session;
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
-  candor ops tenant create globex --quota 50GiB --tenant-key globex.key
+  candor ops tenant create globex --quota 50GiB
   candor ops tenant list
   candor ops tenant remove globex --export globex-export --approver dpo")]
 pub(crate) struct Arguments {
@@ -37,14 +34,16 @@ pub(crate) struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Create a tenant.
+    /// Create a tenant, with its key.
+    ///
+    /// The key is registered at once, so the nodes take no contents that it does not encrypt.
     Create {
         /// The tenant's name, which is permanent.
         name: String,
         /// Limit on the bytes that it writes, such as `50GiB`.
         #[arg(long, value_name = "SIZE", default_value = "none")]
         quota: Quota,
-        /// Also generate a tenant key, in this new file (mode 0600).
+        /// The new file for its key (mode 0600). Default: `NAME.key`.
         #[arg(long, value_name = "FILE")]
         tenant_key: Option<PathBuf>,
         #[command(flatten)]
@@ -95,7 +94,7 @@ pub(crate) fn run(mut args: Arguments, output: Output) -> anyhow::Result<ExitCod
                 quota,
                 tenant_key,
                 flags,
-            } => create(name, *quota, tenant_key.as_deref(), flags, output).await,
+            } => create::run(name, *quota, tenant_key.as_deref(), flags, output).await,
             Command::List { flags } => usage::list(&flags.client()?, output).await,
             Command::Usage { name, flags } => usage::show(&flags.client()?, name, output).await,
             Command::Quota {
@@ -110,50 +109,6 @@ pub(crate) fn run(mut args: Arguments, output: Output) -> anyhow::Result<ExitCod
             }
             Command::Remove(args) => Box::pin(remove::run(args, output)).await,
         }
-    })
-}
-
-async fn create(
-    name: &str,
-    Quota(bytes): Quota,
-    key_file: Option<&Path>,
-    flags: &AdminFlags,
-    output: Output,
-) -> anyhow::Result<ExitCode> {
-    let client = flags.client()?;
-    if let Some(path) = key_file {
-        write_secret(
-            path,
-            &TenantKey::generate(name, &mut fill_random)?.to_secret_text(),
-        )?;
-    }
-
-    // The result is `Ok(false)` if the tenant exists already.
-    let created = client.admin().create_tenant(name, bytes).await;
-    // Nothing was written with the key yet, and it could be mistaken for the tenant's own.
-    if !matches!(created, Ok(true))
-        && let Some(path) = key_file
-    {
-        drop(fs::remove_file(path));
-    }
-    if !created? {
-        bail!("tenant `{name}` exists already");
-    }
-
-    let key_file = key_file.map(|path| path.display().to_string());
-    let fields = json!({ "tenant": name, "quota_bytes": bytes, "tenant_key_file": key_file });
-    output.print(fields, || {
-        let mut text = Lines::default();
-        text.push(format_args!(
-            "created tenant {name} with {}",
-            describe_quota(bytes)
-        ));
-        if let Some(file) = &key_file {
-            text.push(format_args!(
-                "wrote {file}: back it up, because no content can be read without it"
-            ));
-        }
-        text.into_text()
     })
 }
 

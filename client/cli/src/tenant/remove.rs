@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use candor_client::{
-    Caller, ChangeOptions, Client, Config, ErrorCode, RangeItem, VerifiedCheckpoint, WaitFor,
+    Caller, ChangeOptions, Client, ErrorCode, RangeItem, VerifiedCheckpoint, WaitFor,
 };
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
@@ -137,13 +137,7 @@ async fn erase_and_export(
     let (secret, token) = admin.admin().create_token(&holder).await?;
 
     let work = async {
-        let settings = Config {
-            tenant: args.name.clone(),
-            tenant_key: None,
-            token: Some(secret.to_string()),
-            ..args.flags.settings()?
-        };
-        let client = args.flags.connection.builder(settings)?.build()?;
+        let client = args.flags.client_of(&args.name, &secret, None)?;
 
         let last_seq = Seq(token
             .seq

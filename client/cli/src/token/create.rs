@@ -53,8 +53,8 @@ pub(super) struct Arguments {
     /// the token.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Tenant key to copy into the directory. Default: the configuration's, if the tenant is the
-    /// same and the rights include `read`, `append`, `write` or `audit`.
+    /// Tenant key to copy into the directory. The rights `read`, `append`, `write` and `audit` need
+    /// one. Default: the configuration's, if the tenant is the same.
     #[arg(long, value_name = "FILE", requires = "out")]
     tenant_key: Option<PathBuf>,
     #[command(flatten)]

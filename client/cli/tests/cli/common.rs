@@ -128,3 +128,10 @@ pub(crate) fn free_ports(count: u16) -> u16 {
 pub(crate) fn log(folder: &Path, name: &str) -> File {
     File::create(folder.join(name)).unwrap()
 }
+
+/// Returns whether `CANDOR_CI_WAIVE` names a tool. `.ci/run` reports what was waived.
+#[cfg(feature = "outside-programs")]
+pub(crate) fn is_waived(tool: &str) -> bool {
+    let waived = std::env::var("CANDOR_CI_WAIVE").unwrap_or_default();
+    waived.split(',').any(|name| name == tool)
+}

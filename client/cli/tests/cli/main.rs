@@ -7,9 +7,13 @@ mod backup;
 #[cfg(all(feature = "outside-programs", feature = "s3", feature = "server"))]
 mod bucket;
 mod common;
+#[cfg(feature = "server")]
+mod defaults;
 mod dev;
 #[cfg(feature = "server")]
 mod doctor;
+#[cfg(feature = "server")]
+mod environment;
 mod erasure;
 mod holds;
 #[cfg(all(

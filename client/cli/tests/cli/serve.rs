@@ -370,12 +370,6 @@ async fn a_replaced_directory_stops_at_the_first_change_in_its_successor_until_i
     for directory in ["ledger", "new"] {
         assert!(fail(folder, &format!("{doctor} {directory}")).contains("candor backup choose"));
     }
-
-    // A directory of an earlier release goes on, but keeps the erased prompt to itself.
-    fs::remove_file(folder.join("ledger/services/one-writer")).unwrap();
-    let (mut server, _) = serve(folder, &[]).await;
-    server.signal(Signal::TERM);
-    server.0.wait().unwrap();
     assert!(!is_in_backup());
 
     assert!(succeed(folder, "backup choose ledger").contains("This ends the branch"));

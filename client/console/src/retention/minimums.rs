@@ -24,8 +24,6 @@ const FILE_HISTORY: &str = "retention-minimums.json";
 
 pub(crate) struct Minimums {
     pub(super) all: Vec<Minimum>,
-    /// Whether the next change would have to wait.
-    pub(crate) is_guarded: bool,
     time: Micros,
 }
 
@@ -59,15 +57,13 @@ impl Minimums {
     ) -> anyhow::Result<Self> {
         let mut versions = file_versions(snapshot, folder)?;
 
-        // A file that was there before this release keeps working as it did.
-        let is_new_file = versions.first().is_some_and(|first| first.rules.is_empty());
+        // The ledger can have changes from before the safeguard, which worked at once.
         let history = snapshot.settings.history();
         let safeguard = history
             .iter()
             .find(|version| version.section == Section::Safeguards);
         let is_guarded = |version: &Version, change: Micros| {
-            (is_new_file && version.saved.is_none())
-                || safeguard.is_some_and(|safeguard| safeguard.time <= change)
+            version.saved.is_none() || safeguard.is_some_and(|safeguard| safeguard.time <= change)
         };
         versions.extend(ledger_versions(snapshot));
 
@@ -101,9 +97,6 @@ impl Minimums {
 
         Ok(Self {
             all,
-            is_guarded: versions
-                .last()
-                .is_none_or(|last| last.rules.is_empty() || is_guarded(last, Micros::MAX)),
             time: snapshot.checkpoint.sealed(),
         })
     }

@@ -408,7 +408,7 @@ fn only_an_erasure_within_a_minimum_is_found_even_if_the_rule_was_gone_for_a_mom
         ledger.erase("old", "old");
         ledger.erase("other", "other");
 
-        // This tenant has not switched the safeguard on.
+        // An earlier release saved this change, without the safeguard.
         keep_loans(&ledger, 2, 0);
         assert_eq!(due_now(&ledger).await, ["new"]);
         let entry = ledger.end().0;

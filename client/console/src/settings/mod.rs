@@ -145,6 +145,16 @@ impl Change {
         }
         self.require_current_base(&before)?;
 
+        // It comes first, so that it covers this change of an earlier release's rules too.
+        if self.section == Section::Retention && before.version(Section::Safeguards).is_none() {
+            let safeguards = Safeguards {
+                minimum_periods: true,
+            };
+            let saved = Box::pin(Self::of(0, &safeguards)?.save(client)).await;
+            saved
+                .context("cannot record the safeguard of minimum periods, so nothing was saved")?;
+        }
+
         let value = to_canonical(&self.value);
         let recorded = client
             .record_setting(self.section, self.base + 1, value)
@@ -158,18 +168,6 @@ impl Change {
         })?;
         if !after.history().iter().any(|version| version.seq == seq) {
             return Err(self.conflict(&after));
-        }
-
-        // A tenant whose rules an earlier release has saved switches this on by itself.
-        if self.section == Section::Retention && self.base == 0 {
-            let safeguards = Self::of(
-                0,
-                &Safeguards {
-                    minimum_periods: true,
-                },
-            )?;
-            let saved = Box::pin(safeguards.save(client)).await;
-            saved.context("the rules are saved, but not the safeguard of their minimum periods")?;
         }
         Ok(Some(seq))
     }

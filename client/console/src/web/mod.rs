@@ -2,7 +2,7 @@
 //! token.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
@@ -41,6 +41,7 @@ use crate::listener::Listener;
 use crate::replica::store::ReplicaMismatch;
 use crate::replica::{CheckResult, Rechecker, Replica};
 use crate::sql::{Engine, Limits};
+pub(crate) use access::link;
 pub(crate) use access::oidc::Provider;
 pub(crate) use page::base_path::BasePath;
 pub(crate) use tasks::OutsideArgs;
@@ -79,6 +80,8 @@ struct Console {
     folder: PathBuf,
     config: PathBuf,
     sessions: Sessions,
+    /// Set once the console listens, if it was started with `--link`.
+    links: OnceLock<link::Links>,
     /// The administrator whom the printed link signs in, in place of the console's own actor.
     link_client: Mutex<Option<Client>>,
     /// The OIDC provider, if single sign-on is enabled.
@@ -139,7 +142,7 @@ pub(crate) async fn serve(
     link_token_file: Option<PathBuf>,
 ) -> anyhow::Result<()> {
     let bucket = options.bucket.take();
-    let console = Arc::new(Console::new(options, with_sign_in_link)?);
+    let console = Arc::new(Console::new(options)?);
     let mut stop = std::pin::pin!(candor_runtime::stop_signal()?);
 
     // The first refresh can take hours. It writes files atomically, so it can stop at any point.
@@ -160,16 +163,16 @@ pub(crate) async fn serve(
     let url = listener.url()?;
     console.monitor.listener.get_or_init(|| url.clone());
     // Scripts wait for this line, so no log filter may hide it.
-    match console.sessions.link() {
-        Some(code) => eprintln!("console     open {url}/sign-in?code={code}"),
-        None => eprintln!("console     open {url}/ and sign in with a token"),
-    }
-
-    let public = console.monitor.console_url();
-    if let Some(code) = console.sessions.link()
-        && public != url
-    {
-        eprintln!("            or {public}/sign-in?code={code}");
+    if with_sign_in_link {
+        let mut addresses = vec![url, console.monitor.console_url()];
+        addresses.dedup();
+        let links = console.take_links(&addresses)?;
+        eprintln!("console     open {}", links.join("\n            or "));
+        eprintln!(
+            "            the link works once, within an hour: `candor ops console link` prints another"
+        );
+    } else {
+        eprintln!("console     open {url}/ and sign in with a token");
     }
 
     let mut background = start_background(&console, bucket);
@@ -258,7 +261,7 @@ async fn add_security_headers(mut response: Response) -> Response {
 }
 
 impl Console {
-    fn new(options: ServerOptions, with_sign_in_link: bool) -> anyhow::Result<Self> {
+    fn new(options: ServerOptions) -> anyhow::Result<Self> {
         let monitor = Monitor::open(&options.replica, &options.folder, &options.secrets)?;
         Ok(Self {
             tasks: tasks::Tasks::new(options.outside, &options.config)?,
@@ -269,7 +272,8 @@ impl Console {
             volume: VolumeMeter::new(options.folder.clone()),
             folder: options.folder,
             config: options.config,
-            sessions: Sessions::new(with_sign_in_link),
+            sessions: Sessions::default(),
+            links: OnceLock::new(),
             link_client: Mutex::default(),
             provider: options.provider,
             health: Mutex::default(),
@@ -284,6 +288,13 @@ impl Console {
             submissions: access::submission::Submissions::default(),
             base_path: options.base_path,
         })
+    }
+
+    /// Lets links sign the administrator in from now on, and returns the first.
+    fn take_links(&self, addresses: &[String]) -> anyhow::Result<Vec<String>> {
+        let links = link::Links::open(&self.folder, addresses)?;
+        self.links.get_or_init(|| links);
+        link::create(&self.folder)
     }
 
     /// Returns the approvers of the settings, or else of the file.

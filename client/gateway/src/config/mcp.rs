@@ -24,14 +24,20 @@ pub struct McpSettings {
     #[serde(default)]
     pub recording: Recording,
     /// Whether to store arguments and results as encrypted contents.
-    #[serde(default)]
-    pub store_content: bool,
+    pub store_content: Option<bool>,
+    /// Whether it stored no contents before an upgrade.
+    #[serde(skip)]
+    pub(super) is_withheld: bool,
     /// The seconds for which a call without a result waits for its client to continue it.
     #[serde(default = "wait_s")]
     pub wait_s: u32,
 }
 
 impl McpSettings {
+    pub(crate) fn stores_content(&self) -> bool {
+        self.store_content.unwrap_or(!self.is_withheld)
+    }
+
     /// Parses the upstream URL. The error does not repeat it, because it may contain a key.
     pub(crate) fn upstream_url(&self) -> Result<Url, String> {
         super::parse_http_url(&self.upstream).ok_or_else(|| {

@@ -3,18 +3,18 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use candor_client::internal::{FileKind, parse_config};
 use reqwest::Url;
 use serde::Deserialize;
 
 use crate::price::PriceRule;
 
 pub(crate) mod mcp;
-mod released;
 mod route;
 mod semantic;
+pub(crate) mod upgrade;
 
 pub use mcp::McpSettings;
-pub use released::{Config, Route};
 pub(crate) use route::CacheSessions;
 pub use route::{CacheMode, CacheScope, Cloud, Recording, RouteSettings};
 pub use semantic::{SemanticMode, SemanticSettings};
@@ -26,8 +26,15 @@ pub const EXAMPLE: &str = include_str!("example.toml");
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent keys")]
 pub struct Settings {
+    /// The version of the format. A file that has it relies on today's defaults.
+    version: Option<u64>,
+    /// Whether something shows that the settings are older than those defaults.
+    #[serde(skip)]
+    pub predates_defaults: bool,
+    /// What an upgrade has left as it was, until the operator chooses.
+    #[serde(skip)]
+    kept: upgrade::Kept,
     /// The address and port to listen on. Any address but loopback needs `tls` and `auth`.
     #[serde(default = "listen")]
     pub listen: SocketAddr,
@@ -54,26 +61,13 @@ pub struct Settings {
     #[serde(default = "max_journal_bytes")]
     pub max_journal_bytes: u64,
     /// Whether to store ingested prompts and responses as encrypted contents.
-    #[serde(default, alias = "keep_told")]
-    pub store_ingested_content: bool,
+    #[serde(alias = "keep_told")]
+    pub store_ingested_content: Option<bool>,
     /// Whether a route that stores contents also stores the vectors of embeddings.
-    #[serde(default = "route::enabled")]
+    #[serde(default)]
     pub(crate) store_embeddings: bool,
-    /// Whether a call's record has the request's numeric parameters, such as the temperature.
-    #[serde(default)]
-    pub(crate) record_parameters: bool,
-    /// Whether a shipped log line with a model and its usage, but no result, is a call.
-    #[serde(default)]
-    pub(crate) ingest_lines_as_calls: bool,
-    /// Whether structured output through a forced tool, and a label that `max_tokens` ended, are cached.
-    /// A call's record then also says why its response was not cached.
-    #[serde(default)]
-    pub(crate) cache_classifiers: bool,
-    /// Whether the records that the JSON API journals get a running number, as calls do.
-    #[serde(default)]
-    pub(crate) number_records: bool,
     /// Whether to reject requests whose `Host` is not loopback, unless callers are authenticated.
-    #[serde(default)]
+    #[serde(default = "route::enabled")]
     pub(crate) check_host: bool,
     /// Whether sessions share cached responses, on routes without a setting of their own.
     cache_sessions: Option<CacheSessions>,
@@ -141,7 +135,11 @@ impl Settings {
     /// # Errors
     /// Returns a [`ConfigError`] that names the invalid key.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
-        let mut settings: Self = parse(path)?;
+        let parse = || -> Result<Self, Box<dyn std::error::Error>> {
+            let text = candor_ledger::text::read(&std::fs::read(path)?)?;
+            Ok(Self::parse(&text)?)
+        };
+        let mut settings = parse().map_err(|error| invalid_file(path)(error.to_string()))?;
 
         let resolve = resolver(path);
         resolve(&mut settings.folder);
@@ -164,23 +162,93 @@ impl Settings {
         Ok(settings)
     }
 
-    /// Creates a default configuration with a single route.
-    pub fn for_upstream(upstream: String, cache: CacheMode) -> Self {
-        Config::for_upstream(upstream, cache).into()
+    /// Parses the text of a file, without validating it.
+    ///
+    /// # Errors
+    /// The parser's error names the line.
+    pub fn parse(text: &str) -> Result<Self, toml::de::Error> {
+        let parsed = parse_config(FileKind::Gateway, text)?;
+        Ok(Self {
+            predates_defaults: parsed.has_retired_keys,
+            ..parsed.settings
+        })
     }
 
-    /// Lets sessions share a route's cached responses, unless a setting says otherwise.
-    #[doc(hidden)]
+    /// Creates a default configuration with a single route.
+    pub fn for_upstream(upstream: &str, cache: CacheMode) -> Self {
+        let route = serde_json::json!({ "name": "default", "upstream": upstream });
+        let mut settings: Self = serde_json::from_value(serde_json::json!({ "routes": [route] }))
+            .expect("invariant: every other key has a default");
+        for route in &mut settings.routes {
+            route.cache = cache;
+        }
+        settings
+    }
+
+    /// States that sessions share a route's cached responses, unless a setting says otherwise. An
+    /// upgrade then has nothing to keep there.
     pub fn share_sessions(&mut self, route: &str) {
-        let sessions = self.cache_sessions.unwrap_or(CacheSessions::Shared);
+        let sessions = self.cache_sessions.unwrap_or_default();
         for route in self.routes.iter_mut().filter(|other| other.name == route) {
             route.cache_sessions.get_or_insert(sessions);
         }
     }
 
+    /// Applies `--store-content`. It turns every source off, but only the routes on.
+    pub fn override_contents(&mut self, are_stored: bool) {
+        for route in &mut self.routes {
+            route.store_content = Some(are_stored);
+        }
+        if !are_stored {
+            self.store_ingested_content = Some(false);
+            for server in &mut self.mcp {
+                server.store_content = Some(false);
+            }
+        }
+    }
+
     pub(crate) fn cache_sessions(&self, route: &RouteSettings) -> CacheSessions {
-        let setting = route.cache_sessions.or(self.cache_sessions);
-        setting.unwrap_or(CacheSessions::Separate)
+        match route.cache_sessions.or(self.cache_sessions) {
+            Some(stated) => stated,
+            None if self.kept.separates_sessions(&route.name) => CacheSessions::Separate,
+            None => CacheSessions::default(),
+        }
+    }
+
+    /// Returns whether the prompts and responses of telemetry are stored.
+    pub fn stores_ingested_content(&self) -> bool {
+        self.store_ingested_content
+            .unwrap_or(!self.kept.withholds_telemetry())
+    }
+
+    /// Describes every setting in force, apart from those that say where the gateway runs, whom it
+    /// serves and what it calls. The first route stands for all.
+    pub fn behaviour(&self) -> String {
+        let mut route = self.routes.first().cloned();
+        if let Some(route) = &mut route {
+            route.store_content = Some(route.stores_content());
+            route.cache_sessions = Some(self.cache_sessions(route));
+            route.name.clear();
+            route.upstream.clear();
+            route.key_file = None;
+        }
+
+        let settings = Self {
+            version: None,
+            predates_defaults: false,
+            kept: upgrade::Kept::default(),
+            listen: listen(),
+            folder: folder(),
+            client: None,
+            tls: None,
+            auth: None,
+            store_ingested_content: Some(self.stores_ingested_content()),
+            cache_sessions: Some(self.cache_sessions.unwrap_or_default()),
+            routes: Vec::from_iter(route),
+            mcp: Vec::new(),
+            ..self.clone()
+        };
+        format!("{settings:?}")
     }
 
     /// Checks the listening address, the limits and the routes.
@@ -237,14 +305,6 @@ impl Settings {
 
 /// The most permits that a semaphore can hold.
 const MAX_IN_FLIGHT_LIMIT: usize = tokio::sync::Semaphore::MAX_PERMITS;
-
-fn parse<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, ConfigError> {
-    let parse = || -> Result<T, Box<dyn std::error::Error>> {
-        let text = candor_ledger::text::read(&std::fs::read(path)?)?;
-        Ok(toml::from_str(&text)?)
-    };
-    parse().map_err(|error| invalid_file(path)(error.to_string()))
-}
 
 /// Parses a URL whose scheme is `http` or `https`.
 fn parse_http_url(text: &str) -> Option<Url> {
@@ -316,7 +376,7 @@ pub(crate) mod tests {
         "[[routes]]\nname = \"openai\"\nupstream = \"https://api.openai.com/v1\"\n";
 
     fn describe(text: &str) -> String {
-        format!("{:?}", toml::from_str::<Settings>(text).unwrap())
+        Settings::parse(text).unwrap().behaviour()
     }
 
     #[test]
@@ -327,20 +387,20 @@ pub(crate) mod tests {
                 .filter(|rest| !rest.starts_with(' '))
                 .unwrap_or(line)
         });
-        // A new file stores contents. An older one, which lacks the keys, does not.
-        let defaults = defaults.filter(|line| !line.ends_with("_content = true"));
         let example = describe(&defaults.collect::<Vec<_>>().join("\n"));
         assert_eq!(example, describe(MINIMAL));
 
         let words = example.split([' ', '{']);
-        for key in words.filter_map(|word| word.strip_suffix(':')) {
+        let keys = words.filter_map(|word| word.strip_suffix(':'));
+        let of_upgrade = ["predates_defaults", "kept", "sources", "is_withheld"];
+        for key in keys.filter(|key| !of_upgrade.contains(key)) {
             let forms = [format!("{key} = "), format!("{key}]")];
             assert!(forms.iter().any(|form| EXAMPLE.contains(form)), "{key}");
         }
     }
 
     #[test]
-    fn the_old_keys_and_the_released_type_give_the_same_settings() {
+    fn renamed_and_retired_keys_give_the_same_settings_and_an_error_keeps_its_line() {
         let old = "body_bytes = 1\nheader_bytes = 2\nopen_calls = 3\nkeep_told = true\n\
                    [[routes]]\nname = \"a\"\nupstream = \"http://127.0.0.1:1\"\n\
                    keep_contents = true\ncount_streams = false\n\
@@ -352,9 +412,12 @@ pub(crate) mod tests {
         }
 
         assert_eq!(describe(old), describe(&new));
-        for text in [old, &new, EXAMPLE] {
-            let released = Settings::from(toml::from_str::<Config>(text).unwrap());
-            assert_eq!(format!("{released:?}"), describe(text));
+
+        let retired = "number_records = false\ncache_classifiers = true\n";
+        assert_eq!(describe(&format!("{retired}{new}")), describe(&new));
+        for (line, expected) in [("numbr = 1", "line 3"), ("version = 3", "only version 2")] {
+            let error = Settings::parse(&format!("{retired}{line}")).unwrap_err();
+            assert!(error.to_string().contains(expected), "{error}");
         }
     }
 

@@ -66,8 +66,11 @@ pub struct RouteSettings {
     #[serde(default)]
     pub recording: Recording,
     /// Whether to store requests and responses as encrypted contents.
-    #[serde(default, alias = "keep_contents")]
-    pub store_content: bool,
+    #[serde(alias = "keep_contents")]
+    pub store_content: Option<bool>,
+    /// Whether it stored no contents before an upgrade.
+    #[serde(skip)]
+    pub(super) is_withheld: bool,
     /// Whether to request token counts for streams that have no `include_usage`.
     #[serde(default = "enabled", alias = "count_streams")]
     pub request_stream_usage: bool,
@@ -121,12 +124,13 @@ pub enum CacheScope {
 }
 
 /// Whether calls that differ only in their session or trace ID share cached responses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum CacheSessions {
     /// The IDs are part of the cache key, as an upstream that remembers sessions needs.
     Separate,
-    /// The IDs only label a call.
+    /// The IDs only label a call. One that may be cached does not forward its session's.
+    #[default]
     Shared,
 }
 
@@ -142,6 +146,11 @@ pub enum Recording {
 }
 
 impl RouteSettings {
+    /// Returns whether requests and responses are stored.
+    pub fn stores_content(&self) -> bool {
+        self.store_content.unwrap_or(!self.is_withheld)
+    }
+
     pub(crate) fn ttl(&self) -> Duration {
         // The ledger refuses a longer time, and the route would then cache nothing.
         let longest = Duration::from_millis(candor_ledger::entry::Params::RECOMMENDED.ttl_ms_max);
@@ -255,14 +264,14 @@ pub(super) fn enabled() -> bool {
     true
 }
 
-pub(super) fn cache_lookup_timeout_ms() -> u32 {
+fn cache_lookup_timeout_ms() -> u32 {
     2_000
 }
 
-pub(super) fn ttl_s() -> u64 {
+fn ttl_s() -> u64 {
     86_400
 }
 
-pub(super) fn timeout_s() -> u32 {
+fn timeout_s() -> u32 {
     600
 }

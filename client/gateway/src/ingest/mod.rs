@@ -91,7 +91,7 @@ async fn ingest_otlp(
         ancestry: &gateway.ancestry,
         ignored: &gateway.metrics.ignored,
         prices: &gateway.config.prices,
-        store_content: gateway.config.store_ingested_content,
+        store_content: gateway.config.stores_ingested_content(),
     };
     let parse = |body: &[u8]| signal.parse(body, encoding, &context);
     let cost_of = match encoding {
@@ -104,7 +104,7 @@ async fn ingest_otlp(
 
 /// Handles `POST /v1/ingest/litellm`.
 pub(crate) async fn litellm(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
-    let parse = |body: &[u8]| litellm::parse(body, gateway.config.store_ingested_content);
+    let parse = |body: &[u8]| litellm::parse(body, gateway.config.stores_ingested_content());
     let cost_of = parse_cost::of_json;
     let result = ingest(
         &gateway,
@@ -144,7 +144,7 @@ async fn ingest_lines(gateway: &Gateway, request: Request) -> Result<Response, A
     let (lines, _memory) = gateway.workers.run(len, check).await?;
 
     let policy = gateway.client.privacy_policy();
-    let mut converter = records::Converter::new(policy, gateway.config.ingest_lines_as_calls);
+    let mut converter = records::Converter::new(policy);
     let mut recorded = 0;
     let mut refused = Vec::new();
     let mut refused_count = 0;

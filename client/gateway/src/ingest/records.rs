@@ -32,8 +32,6 @@ const WARNINGS_MAX: usize = 1_000;
 /// Converts the lines of one request.
 pub(crate) struct Converter<'a> {
     policy: &'a PrivacyPolicy,
-    /// The setting `ingest_lines_as_calls`.
-    reads_calls: bool,
     /// The hashes of the records so far.
     seen: HashSet<u64>,
     /// What the sender should know.
@@ -41,10 +39,9 @@ pub(crate) struct Converter<'a> {
 }
 
 impl<'a> Converter<'a> {
-    pub(crate) fn new(policy: &'a PrivacyPolicy, reads_calls: bool) -> Self {
+    pub(crate) fn new(policy: &'a PrivacyPolicy) -> Self {
         Self {
             policy,
-            reads_calls,
             seen: HashSet::new(),
             warnings: BTreeSet::new(),
         }
@@ -55,13 +52,7 @@ impl<'a> Converter<'a> {
         let mut records = Vec::with_capacity(lines.len());
         for text in lines {
             let (line, given) = parse_line(text)?;
-            let record = convert_line(
-                line,
-                given,
-                self.policy,
-                self.reads_calls,
-                &mut self.warnings,
-            );
+            let record = convert_line(line, given, self.policy, &mut self.warnings);
 
             // The fields include the digest of the whole line.
             let hash = self.seen.hasher().hash_one(&record.record);
@@ -105,7 +96,6 @@ fn convert_line(
     mut line: Map<String, Value>,
     mut given: ExactMembers,
     policy: &PrivacyPolicy,
-    reads_calls: bool,
     warnings: &mut BTreeSet<String>,
 ) -> PendingRecord {
     // Fluent Bit leaves the JSON in this field if no parser is configured.
@@ -141,7 +131,7 @@ fn convert_line(
     }
 
     let mut kind = if is_record { "decision" } else { "log" };
-    if reads_calls && call_line::is_call(&line) {
+    if call_line::is_call(&line) {
         kind = "inference";
         call_line::translate(&mut given);
     }
@@ -231,7 +221,7 @@ mod tests {
 
     fn convert(body: &str) -> (Vec<PendingRecord>, BTreeSet<String>) {
         let policy = PrivacyPolicy::default();
-        let mut converter = Converter::new(&policy, true);
+        let mut converter = Converter::new(&policy);
         let lines = Lines::read(body.as_bytes()).unwrap();
 
         // Each line is a portion of its own.

@@ -83,12 +83,9 @@ pub(super) async fn to_journal(call: &ApiCall, mut records: Vec<NewRecord>) -> R
         record.record.insert(CALLER.to_owned(), actor.into());
         PendingRecord::from(record.with_policy(call.client.privacy_policy()))
     });
-    let pending = pending.collect();
-    if call.gateway.config.number_records {
-        call.gateway.ingest_numbered("api", pending).await?;
-    } else {
-        call.gateway.ingest("api", pending).await?;
-    }
+    call.gateway
+        .ingest_numbered("api", pending.collect())
+        .await?;
 
     if let Some(key_guard) = &mut key_guard {
         key_guard.mark_done();

@@ -404,7 +404,7 @@ impl McpRoute {
                 name: settings.name.clone(),
                 transport: "http",
                 recording: settings.recording,
-                store_content: settings.store_content,
+                store_content: settings.stores_content(),
                 wait: Duration::from_secs(settings.wait_s.into()),
                 sink: sink.clone(),
             }),

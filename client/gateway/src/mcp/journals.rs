@@ -72,7 +72,7 @@ impl Journals {
         }
     }
 
-    fn path(&self, number: u32) -> PathBuf {
+    pub(super) fn path(&self, number: u32) -> PathBuf {
         self.folder.join(format!("{}-{number}", self.stem))
     }
 }

@@ -26,6 +26,7 @@ use super::journals::{Journals, drained};
 use super::session::Session;
 use crate::config::Recording;
 use crate::config::mcp::{check_server_name, is_name_char, wait_s};
+use crate::config::upgrade::stdio_stores_content;
 use crate::copies::CopyResolver;
 use crate::gateway::GatewayError;
 use crate::journal::Recorder;
@@ -56,7 +57,7 @@ pub struct StdioSettings {
     /// The policy for calls that cannot be recorded immediately.
     pub recording: Recording,
     /// Whether to store arguments and results as encrypted contents.
-    pub store_content: bool,
+    pub store_content: Option<bool>,
 }
 
 impl StdioSettings {
@@ -76,7 +77,7 @@ impl StdioSettings {
             decision: None,
             persons: Vec::new(),
             recording: Recording::default(),
-            store_content: false,
+            store_content: None,
         }
     }
 
@@ -100,12 +101,16 @@ impl StdioSettings {
 /// # Errors
 /// Returns [`GatewayError`] if the journal cannot be opened, or the server cannot be started.
 pub async fn serve_stdio(
-    settings: StdioSettings,
+    mut settings: StdioSettings,
     client: Client,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> Result<ExitStatus, GatewayError> {
     settings.validate().map_err(GatewayError::Settings)?;
     let journals = Journals::new(&settings.folder, &settings.name, &client);
+    let stores_content =
+        stdio_stores_content(&journals.path(0), &settings.name, settings.store_content)
+            .map_err(GatewayError::Settings)?;
+    settings.store_content = Some(stores_content);
     let journal = journals.claim().await?;
     let exiting = CancellationToken::new();
     let resolver = CopyResolver::new(client.clone(), exiting.clone());
@@ -176,7 +181,7 @@ async fn run_server(
         name: settings.name.clone(),
         transport: "stdio",
         recording: settings.recording,
-        store_content: settings.store_content,
+        store_content: settings.store_content == Some(true),
         wait: Duration::from_secs(wait_s().into()),
         sink,
     });

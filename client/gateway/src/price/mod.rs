@@ -13,24 +13,11 @@ mod usage;
 pub(crate) use list::is_provider;
 pub(crate) use usage::{TokenUsage, Usage};
 
-/// The token prices of one model, in any currency.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ModelPrice {
-    /// The model name in requests or responses. A trailing `*` matches any suffix.
-    pub model: String,
-    /// The price of a million input tokens.
-    pub input: Price,
-    /// The price of a million input tokens from the provider's prompt cache. Defaults to `input`.
-    pub cached_input: Option<Price>,
-    /// The price of a million output tokens.
-    pub output: Price,
-}
-
-/// A `[[prices]]` table of the configuration: a [`ModelPrice`] with the prices of cache writes.
+/// A `[[prices]]` table of the configuration: the prices of a million tokens of one model.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PriceRule {
+    /// The model name in requests or responses. A trailing `*` matches any suffix.
     model: String,
     /// If set, the rule applies only to calls of this service tier.
     service_tier: Option<String>,
@@ -74,21 +61,6 @@ impl Price {
     fn exact_cost(self, tokens: u64) -> Money {
         Money {
             picos: u128::from(self.micros) * u128::from(tokens),
-        }
-    }
-}
-
-impl From<ModelPrice> for PriceRule {
-    fn from(price: ModelPrice) -> Self {
-        Self {
-            model: price.model,
-            service_tier: None,
-            input: price.input,
-            cached_input: price.cached_input,
-            cache_write: None,
-            cache_write_1h: None,
-            cache_write_12h: None,
-            output: price.output,
         }
     }
 }

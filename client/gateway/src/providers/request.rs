@@ -20,7 +20,7 @@ use super::output_schema::forced_tool;
 use super::provider::{RequestFacts, ResponseFormat};
 use super::repeatable::{CACHE_OFF, NOT_UNDERSTOOD};
 use super::response::{Expected, ParsedResponse};
-use super::session::{METADATA_MEMBERS, end_user, session_id};
+use super::session::{self, METADATA_MEMBERS, end_user, session_id};
 use super::{parameters, usage_option, verbatim};
 use crate::config::CacheMode;
 use crate::json::parse_lenient;
@@ -162,6 +162,16 @@ impl ParsedRequest {
         }
 
         usage_option::add(body).map(Bytes::from)
+    }
+
+    /// Returns `body` without the session IDs that a shared cache key leaves out, if it has any.
+    pub(crate) fn without_session_id(&self, body: &[u8]) -> Option<Bytes> {
+        // The Responses API repeats `metadata`, which is therefore part of the key.
+        let in_metadata = match self.api.operation() {
+            Operation::Responses => &[][..],
+            _ => &METADATA_MEMBERS,
+        };
+        session::without_session_id(body, in_metadata).map(Bytes::from)
     }
 
     /// Returns whether the caller asked for a stream.

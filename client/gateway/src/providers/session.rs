@@ -1,11 +1,13 @@
 //! The session and the end user that a client names.
 
-use std::collections::BTreeSet;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::http::HeaderMap;
 use candor_records::names;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::endpoint::Endpoint;
 use super::fields::{Fields as _, to_text};
@@ -22,6 +24,9 @@ const SESSION_HEADERS: [&str; 6] = [
 
 /// The members of `metadata` that name a session.
 pub(super) const METADATA_MEMBERS: [&str; 2] = ["conversation_id", "session_id"];
+
+/// The members of a body that name a session, and that a shared cache key leaves out.
+const BODY_MEMBERS: [&str; 2] = ["litellm_session_id", "session_id"];
 
 /// Headers by which tracing tools name a call, or give it a place in a session.
 const TRACE_HEADERS: [&str; 9] = [
@@ -65,6 +70,58 @@ struct ClaudeCodeUser {
 /// Returns whether a header only labels a call with its session or trace.
 pub(crate) fn is_label_header(name: &str) -> bool {
     SESSION_HEADERS.contains(&name) || TRACE_HEADERS.contains(&name)
+}
+
+/// Takes the session's ID out of a request's headers.
+pub(crate) fn remove_session_headers(headers: &mut HeaderMap) {
+    for name in SESSION_HEADERS {
+        headers.remove(name);
+    }
+}
+
+/// Returns a JSON object without its session's ID, unless it has none. `metadata` loses the members
+/// that are listed.
+pub(super) fn without_session_id(body: &[u8], in_metadata: &[&str]) -> Option<String> {
+    let mut members = ordered_members(std::str::from_utf8(body).ok()?)?;
+    let mut has_changed = remove_members(&mut members, &BODY_MEMBERS);
+
+    if let Some((_, metadata)) = members.iter_mut().find(|(name, _)| name == "metadata")
+        && let Some(mut labels) = ordered_members(metadata)
+        && remove_members(&mut labels, in_metadata)
+    {
+        *metadata = to_object(&labels).into();
+        has_changed = true;
+    }
+    has_changed.then(|| to_object(&members))
+}
+
+/// The names of an object's members, each with its value as it was written.
+type Members<'a> = Vec<(String, Cow<'a, str>)>;
+
+fn ordered_members(object: &str) -> Option<Members<'_>> {
+    let members: BTreeMap<String, &RawValue> = serde_json::from_str(object).ok()?;
+    let mut members: Members<'_> = members
+        .into_iter()
+        .map(|(name, value)| (name, value.get().into()))
+        .collect();
+    // A raw value is a slice of the object.
+    members.sort_by_key(|(_, value)| value.as_ptr());
+    Some(members)
+}
+
+/// Returns whether any was there.
+fn remove_members(members: &mut Members<'_>, names: &[&str]) -> bool {
+    let count = members.len();
+    members.retain(|(name, _)| !names.contains(&name.as_str()));
+    members.len() < count
+}
+
+fn to_object(members: &Members<'_>) -> String {
+    let members: Vec<_> = members
+        .iter()
+        .map(|(name, value)| format!("{}:{value}", Value::from(name.as_str())))
+        .collect();
+    format!("{{{}}}", members.join(","))
 }
 
 /// Returns the ID of the session or conversation that a request names.

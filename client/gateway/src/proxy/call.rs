@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api_error::ApiError;
 use crate::cache::{CacheSlot, age};
+use crate::config::CacheSessions;
 use crate::credentials::{credentials, is_candor_token};
 use crate::gateway::Gateway;
 use crate::headers::parse_persons;
@@ -261,6 +262,13 @@ impl Call {
         call.initial_fields = call.request_fields(gateway, &credentials);
         call.initial_fields.extend(case.fields);
         call
+    }
+
+    /// Returns whether the response may be cached for other sessions, or checks one that was.
+    pub(super) fn may_serve_other_sessions(&self, gateway: &Gateway) -> bool {
+        let is_check = matches!(self.semantic_role, Some(SemanticRole::Check));
+        (self.parsed.bypass_reason.is_none() || is_check)
+            && gateway.config.cache_sessions(&self.route.settings) == CacheSessions::Shared
     }
 
     /// Returns the kind of the call's record.

@@ -105,7 +105,7 @@ impl ProvisionalCase {
         };
         let clues = Clues {
             earlier_cases,
-            files: if route.store_content {
+            files: if route.stores_content() {
                 request.files.iter().map(|id| files::key(id)).collect()
             } else {
                 Vec::new()
@@ -116,7 +116,7 @@ impl ProvisionalCase {
             former: ClueMaker::new(&gateway.client, &caller.credentials)
                 .into_former_clues(&request.history),
             // A poll is part of the conversation only if it stores a copy of the answer.
-            fetches: if route.store_content {
+            fetches: if route.stores_content() {
                 request.stored_response.clone()
             } else {
                 None

@@ -37,8 +37,7 @@ impl Call {
         let route = &self.route.settings;
         let api = self.parsed.api;
         let stated = |own: &Option<String>, name| own.clone().or_else(|| header(name));
-        let parameters = Some(&self.parsed.parameters)
-            .filter(|parameters| gateway.config.record_parameters && !parameters.is_empty());
+        let parameters = Some(&self.parsed.parameters).filter(|parameters| !parameters.is_empty());
 
         // Computed here, so that the journal holds neither names nor keys.
         let user = self

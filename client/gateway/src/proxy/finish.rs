@@ -19,7 +19,7 @@ use crate::conversation::ClueMaker;
 use crate::followup::{FollowUp, ModelResponse};
 use crate::gateway::Gateway;
 use crate::journal::PendingRecord;
-use crate::providers::{CACHE_OFF, Expected};
+use crate::providers::CACHE_OFF;
 use crate::proxy::call::{CacheStatus, Call, Outcome, SemanticRole, Status};
 use crate::proxy::contents::{RawContent, fit};
 use crate::semantic::{CallOrigin, results_with_words, words_id};
@@ -54,7 +54,7 @@ impl Call {
         // Before `remember`, because some models reuse a tool call's ID in the next step.
         let mut records = self.returned_tool_records(gateway);
         outcome.parsed.link_to(&self.parsed);
-        self.uncached_reason = self.check_cacheable(gateway, outcome).err();
+        self.uncached_reason = self.check_cacheable(outcome).err();
         outcome.parsed.has_shared_calls = outcome.cached.is_some()
             || (self.cache_slot.is_some() && self.uncached_reason.is_none());
         gateway.traces.remember(
@@ -261,7 +261,7 @@ impl Call {
     }
 
     /// Checks that nothing keeps a model's response out of the cache, or returns the reason.
-    fn check_cacheable(&self, gateway: &Gateway, outcome: &Outcome) -> Result<(), &'static str> {
+    fn check_cacheable(&self, outcome: &Outcome) -> Result<(), &'static str> {
         let Some(slot) = &self.cache_slot else {
             return match self.parsed.bypass_reason {
                 Some(CACHE_OFF) => Ok(()),
@@ -276,11 +276,7 @@ impl Call {
         if outcome.http_status != Some(StatusCode::OK) {
             return Err("failed");
         }
-        let mut expected = Expected::default();
-        if gateway.config.cache_classifiers {
-            expected = self.parsed.expected();
-        }
-        outcome.parsed.check_cacheable(expected)?;
+        outcome.parsed.check_cacheable(self.parsed.expected())?;
 
         if outcome.status != Status::Ok {
             Err("incomplete")
@@ -317,7 +313,6 @@ impl Call {
         let mut contents = Vec::new();
 
         if let Some(reason) = self.uncached_reason
-            && gateway.config.cache_classifiers
             && self.parsed.api.is_inference()
         {
             field::CANDOR_UNCACHED.write(&mut fields, reason);
@@ -350,7 +345,7 @@ impl Call {
             if !is_complete || outcome.body.is_truncated() {
                 fields.insert(field::CONTENTS.name().to_owned(), "partial".into());
             }
-        } else if self.route.settings.store_content && self.parsed.is_unreadable {
+        } else if self.route.settings.stores_content() && self.parsed.is_unreadable {
             tracing::warn!(
                 call = self.number,
                 "the contents of an unreadable request are not stored, because no erasure would find them: send `x-candor-person`"
@@ -403,7 +398,7 @@ impl Call {
     pub(super) fn stores_contents(&self) -> bool {
         let quotes_another_call = matches!(self.semantic_role, Some(SemanticRole::Judge));
         let may_hide_its_person = self.parsed.is_unreadable && self.persons.is_empty();
-        self.route.settings.store_content && !quotes_another_call && !may_hide_its_person
+        self.route.settings.stores_content() && !quotes_another_call && !may_hide_its_person
     }
 
     pub(super) fn request_content(&self) -> RawContent<'_> {

@@ -48,15 +48,23 @@ pub(super) async fn forward(
     gateway: Arc<Gateway>,
     mut call: Box<Call>,
 ) -> Result<Response, ApiError> {
-    let amended = if call.route.settings.request_stream_usage {
-        call.parsed.with_usage_option(&call.body)
-    } else {
-        None
-    };
-    call.added_usage_option = amended.is_some();
+    // An upstream that remembers sessions would give an answer that others must not get.
+    let hides_session = call.may_serve_other_sessions(&gateway);
+    let mut amended = None;
+    if hides_session {
+        amended = call.parsed.without_session_id(&call.body);
+    }
+
+    let body = amended.as_ref().unwrap_or(&call.body);
+    if call.route.settings.request_stream_usage
+        && let Some(body) = call.parsed.with_usage_option(body)
+    {
+        amended = Some(body);
+        call.added_usage_option = true;
+    }
 
     match call
-        .unless_disconnected(send(&gateway.http, &call, amended))
+        .unless_disconnected(send(&gateway.http, &call, amended, hides_session))
         .await
     {
         Some(Ok(response)) => return_response(gateway, call, response).await,

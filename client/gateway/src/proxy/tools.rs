@@ -95,7 +95,7 @@ impl Call {
             ("result", &tool.result.content),
         ];
         let mut contents = Vec::new();
-        if self.route.settings.store_content {
+        if self.route.settings.stores_content() {
             for (role, text) in texts {
                 contents.push(RawContent {
                     role,

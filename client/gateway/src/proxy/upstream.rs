@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::api_error::{ApiError, ErrorCode};
 use crate::credentials::{is_candor_token, parameter_credential, parameters};
 use crate::headers::header_text;
-use crate::providers::CREDENTIAL_HEADERS;
+use crate::providers::{CREDENTIAL_HEADERS, remove_session_headers};
 use crate::proxy::call::Call;
 
 /// Headers that are not forwarded: hop-by-hop headers, and those that the gateway handles itself.
@@ -59,6 +59,7 @@ pub(super) async fn send(
     http: &reqwest::Client,
     call: &Call,
     amended: Option<Bytes>,
+    hides_session: bool,
 ) -> Result<reqwest::Response, ApiError> {
     let mut query: Vec<_> = parameters(&call.request.uri).collect();
     query.retain(|pair| {
@@ -68,6 +69,10 @@ pub(super) async fn send(
 
     let method = &call.request.method;
     let mut headers = request_headers(call);
+    if hides_session {
+        remove_session_headers(&mut headers);
+    }
+
     let body = match (amended, &call.compressed) {
         (Some(amended), _) => amended,
         (None, Some(compressed)) => {

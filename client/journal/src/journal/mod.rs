@@ -112,6 +112,13 @@ pub struct Backlog {
 }
 
 impl Journal {
+    /// Returns whether a journal has ever been opened in a directory.
+    pub fn exists(folder: &Path) -> bool {
+        let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+        let mut names = entries.map(|entry| entry.file_name());
+        names.any(|name| replay::segment_number(&name.to_string_lossy()).is_some())
+    }
+
     /// Opens the journal in `folder` with the default options, creating it if necessary.
     ///
     /// # Errors

@@ -23,7 +23,7 @@ pub(super) fn segment_path(folder: &Path, number: u64) -> PathBuf {
     }
 }
 
-fn segment_number(name: &str) -> Option<u64> {
+pub(super) fn segment_number(name: &str) -> Option<u64> {
     match name.strip_prefix("calls")?.strip_suffix(".jsonl")? {
         "" => Some(LEGACY_SEGMENT),
         rest => rest.strip_prefix('-')?.parse().ok(),

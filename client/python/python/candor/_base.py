@@ -6,14 +6,17 @@ import atexit
 import logging
 import os
 import weakref
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TypeVar, cast
+from typing import Any, TypeVar, cast
 
+from candor._arguments import Arguments, PathLike, absolute
 from candor._candor import Connection
 from candor._disabled import DisabledConnection, is_disabled
 from candor._redirection import Redirection
-from candor._requests import FieldsLike, to_endpoint, to_fields
+from candor._requests import FieldsLike, to_fields
 from candor._retries import Unconfirmed
+from candor._values import invalid
 
 _Self = TypeVar("_Self", bound="BaseClient")
 
@@ -30,23 +33,63 @@ class BaseClient:
         self,
         address: str | None = None,
         *,
-        config: str | os.PathLike[str] | None = None,
+        config: PathLike | None = None,
         timeout: float | None = None,
+        token: str | None = None,
+        token_file: PathLike | None = None,
+        policy: str | None = None,
+        policy_file: PathLike | None = None,
+        tenant_key: str | None = None,
+        tenant_key_file: PathLike | None = None,
+        tenant: str | None = None,
+        ca_file: PathLike | None = None,
+        permanent_fields: Sequence[str] | None = None,
     ) -> None:
         """Reads the configuration. The first call opens the connection.
 
+        A configuration file supplies what the arguments lack. With a trust policy among the
+        arguments, or in the environment, no file is needed, and variables such as
+        `$CANDOR_ADDRESS`, `$CANDOR_TOKEN` and `$CANDOR_TENANT_KEY` supply the rest.
+
         Args:
-            address: A node to try before the configured ones, such as `candor://host:7401`. The
-                schemes `candors`, `grpcs` and `https` use TLS.
+            address: The nodes, separated by commas, such as `candors://host:7401`. The schemes
+                `candors`, `grpcs` and `https` use TLS. The other nodes of a configuration file
+                are used only if it lists these too.
             config: The path of a `client.toml`, or of an existing local ledger. Defaults to
-                `$CANDOR_CONFIG`, then `.candor-dev/client.toml`. This file names the trusted keys,
-                so a server cannot choose them.
+                `$CANDOR_CONFIG`, then `.candor-dev/client.toml`.
             timeout: The time limit of each call, in seconds.
+            token: The bearer token.
+            token_file: A file with it, from which a running client takes over a new one.
+            policy: The text of the trust policy. It names the trusted keys, so get it from
+                somebody whom you trust, and not from the cluster.
+            policy_file: A file with it.
+            tenant_key: The text of the tenant key, or of a key ring.
+            tenant_key_file: A file with it, to which other users have no access.
+            tenant: The tenant. Defaults to that of the key.
+            ca_file: The certificate of the nodes' CA.
+            permanent_fields: Custom fields that are stored permanently. All others are erasable.
 
         Raises:
             ConfigError: The configuration is missing or invalid.
         """
-        self._connect(address, None if config is None else Path(config), timeout)
+        if isinstance(permanent_fields, str):
+            raise invalid("permanent_fields", "must be a list of names, not one string")
+
+        arguments = Arguments(
+            address=address,
+            config=None if config is None else Path(config),
+            timeout=timeout,
+            token=token,
+            token_file=absolute(token_file),
+            policy=policy,
+            policy_file=absolute(policy_file),
+            tenant_key=tenant_key,
+            tenant_key_file=absolute(tenant_key_file),
+            tenant=tenant,
+            ca_file=absolute(ca_file),
+            permanent_fields=None if permanent_fields is None else tuple(permanent_fields),
+        )
+        self._connect(arguments)
 
     @classmethod
     def open(
@@ -61,44 +104,36 @@ class BaseClient:
             ConfigError: The directory holds other files, or the server cannot start.
         """
         client = cls.__new__(cls)
-        client._connect(None, Path(directory).expanduser().absolute(), timeout, create=True)
+        client._connect(Arguments(config=absolute(directory), timeout=timeout), create=True)
         return client
 
-    def _connect(
-        self,
-        address: str | None,
-        config: Path | None,
-        timeout: float | None,
-        *,
-        create: bool = False,
-    ) -> None:
-        self._configure((address, config, timeout))
+    def _connect(self, arguments: Arguments, *, create: bool = False) -> None:
+        self._configure(arguments)
         self._open(create)
         if self._running_test is not None:
             self._running_test.own_clients.add(self)
 
-    def _configure(self, arguments: tuple[str | None, Path | None, float | None]) -> None:
+    def _configure(self, arguments: Arguments) -> None:
         self._arguments = arguments
         self._unconfirmed = Unconfirmed()
         self._is_disabled = is_disabled()
 
     def _open(self, create: bool) -> Connection:
-        address, config, timeout = self._arguments
         if self._is_disabled:
             self._opened = cast(Connection, DisabledConnection(self._is_async))
             return self._opened
 
-        self._opened = Connection(config, to_endpoint(address), timeout, self._is_async, create)
+        self._opened = Connection(self._arguments, self._is_async, create)
         if self._opened.directory is not None:
             _local_clients.add(self)
             # A copy may be unpickled in another working directory.
-            self._arguments = (address, config and config.absolute(), timeout)
+            self._arguments = self._arguments._replace(config=absolute(self._arguments.config))
         return self._opened
 
     @property
     def _redirection(self) -> Redirection | None:
         test = self._running_test
-        return test if test is not None and test.applies_to(self, self._arguments[1]) else None
+        return test if test is not None and test.applies_to(self, self._arguments.config) else None
 
     @property
     def _connection(self) -> Connection:
@@ -112,10 +147,12 @@ class BaseClient:
         if self._opened is not None:
             return self._opened
 
-        _, config, timeout = self._arguments
-        if config is not None and not config.exists() and os.environ.get("CANDOR_CONFIG"):
-            logging.getLogger("candor").warning("%s does not exist: using $CANDOR_CONFIG", config)
-            self._arguments = (None, None, timeout)
+        config = self._arguments.config
+        is_configured = os.environ.get("CANDOR_CONFIG") or os.environ.get("CANDOR_ADDRESS")
+        if config is not None and not config.exists() and is_configured:
+            message = "%s does not exist: using the ledger that the environment names"
+            logging.getLogger("candor").warning(message, config)
+            self._arguments = self._arguments._replace(config=None)
         return self._open(create=False)
 
     @property
@@ -128,16 +165,34 @@ class BaseClient:
         """Whether this client records nothing, because `$CANDOR_DISABLED` was set at its start."""
         return self._is_disabled and self._redirection is None
 
-    def __getstate__(self) -> tuple[str | None, Path | None, float | None]:
+    def __getstate__(self) -> tuple[Any, ...]:
         """Pickles only the constructor arguments, so a copy opens its own connection."""
-        if (test := self._redirection) is not None:
-            return None, test.directory, None
-        return self._arguments
+        arguments = self._arguments_of_copy()
+        if arguments.has_secrets:
+            raise TypeError(
+                "a pickle of this client would contain its token or its tenant key: pass "
+                "`token_file` and `tenant_key_file`, or set them in the environment"
+            )
+        return tuple(arguments)
 
-    def __setstate__(self, arguments: tuple[str | None, Path | None, float | None]) -> None:
-        self._configure(arguments)
+    def __setstate__(self, arguments: tuple[Any, ...]) -> None:
+        self._configure(Arguments(*arguments))
         if self._redirection is None:
             self._open(create=False)
+
+    def __copy__(self: _Self) -> _Self:
+        """A copy in memory may have the secrets."""
+        client = type(self).__new__(type(self))
+        client.__setstate__(self._arguments_of_copy())
+        return client
+
+    def __deepcopy__(self: _Self, _memo: object) -> _Self:
+        return self.__copy__()
+
+    def _arguments_of_copy(self) -> Arguments:
+        if (test := self._redirection) is not None:
+            return Arguments(config=test.directory)
+        return self._arguments
 
     def __repr__(self) -> str:
         if self.is_disabled:

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, final
 
+from candor._arguments import Arguments
 from candor._requests import RawRecord
 
 VERSION: str
@@ -150,14 +151,7 @@ class Buffer:
 class Connection:
     """Each call returns its result, or an awaitable if `is_async` is true."""
 
-    def __new__(
-        cls,
-        config: Path | None,
-        endpoint: str | None,
-        timeout: float | None,
-        is_async: bool,
-        create: bool,
-    ) -> Connection: ...
+    def __new__(cls, arguments: Arguments, is_async: bool, create: bool) -> Connection: ...
     @property
     def directory(self) -> Path | None: ...
     @property

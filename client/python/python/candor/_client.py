@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
+from candor._arguments import Arguments
 from candor._aliases import keyword_alias
 from candor._cache import AsyncCache, Cache, to_target
 from candor._candor import AuditTrail, Draft, Recorded, SearchPage
@@ -406,8 +407,8 @@ class Client(Cache):
 class DeferredClient(Client):
     """The client in a model's pickle, which opens its ledger only when it is used."""
 
-    def __setstate__(self, arguments: tuple[str | None, Path | None, float | None]) -> None:
-        self._configure(arguments)
+    def __setstate__(self, arguments: tuple[Any, ...]) -> None:
+        self._configure(Arguments(*arguments))
 
 
 class AsyncClient(AsyncCache):

@@ -80,7 +80,7 @@ class RecordedModel:
         client = vars(logger).get("client")
         if type(client) is Client:
             deferred = DeferredClient.__new__(DeferredClient)
-            deferred.__setstate__(client.__getstate__())
+            deferred.__setstate__(client._arguments_of_copy())
             vars(logger)["client"] = deferred
         return {**vars(self), "logger": logger}
 

@@ -6,6 +6,7 @@ import weakref
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from candor._arguments import Arguments
 from candor._candor import Connection
 
 
@@ -25,7 +26,8 @@ class Redirection:
 
     def connection(self, is_async: bool) -> Connection:
         if is_async not in self._connections:
-            self._connections[is_async] = Connection(self.directory, None, None, is_async, False)
+            arguments = Arguments(config=self.directory)
+            self._connections[is_async] = Connection(arguments, is_async, False)
         return self._connections[is_async]
 
     def close(self) -> None:

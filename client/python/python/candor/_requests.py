@@ -45,7 +45,7 @@ HARDWARE_UNDISCLOSED = "undisclosed"
 
 
 class OwnDigest(str):
-    """A digest that the package has computed. The setting `keep_digests` does not apply to it."""
+    """A digest that the package has computed. Unlike a caller's, it is not kept as content."""
 
 
 @dataclass(frozen=True)
@@ -352,29 +352,3 @@ def to_json_value(value: Any) -> Any:
         if hasattr(value, convert):
             return getattr(value, convert)()
     raise TypeError(f"type `{type(value).__name__}` is not supported")
-
-
-_SCHEME_IS_SECURE = {
-    "candor": False,
-    "candors": True,
-    "grpc": False,
-    "grpcs": True,
-    "http": False,
-    "https": True,
-}
-
-
-def to_endpoint(address: str | None) -> str | None:
-    """Converts an address such as `candor://host:port` to an HTTP or HTTPS URL."""
-    if address is None:
-        return None
-    scheme, separator, rest = address.partition("://")
-    if not separator:
-        scheme, rest = "http", address
-    secure = _SCHEME_IS_SECURE.get(scheme.lower())
-    if secure is None:
-        known = ", ".join(_SCHEME_IS_SECURE)
-        raise FieldError(
-            f"invalid address scheme `{scheme}`: expected one of {known}", "INVALID_FIELD"
-        )
-    return f"{'https' if secure else 'http'}://{rest.rstrip('/')}"

@@ -7,6 +7,7 @@
 {{- $hasTenant := has $component (list "gateway" "console") -}}
 policy: {{ toJson $policy }}
 client.toml: |
+  version = 2
   endpoints = [
     {{- range $pod := untilStep 1 (add1 $root.Values.replicas | int) 1 }}
     "https://{{ include "candor.name" $root }}-{{ $pod }}.{{ include "candor.domain" $root }}:7401",
@@ -21,18 +22,14 @@ client.toml: |
   {{- end }}
   {{- if $hasTenant }}
   tenant = {{ required (printf "%s.enabled needs `tenant`" $component) $root.Values.tenant | toJson }}
-  permanent_fields = {{ toJson $root.Values.permanentFields }}
-  {{- if $root.Values.outputKeys }}
-  output_keys = true
+  {{- with $root.Values.permanentFields }}
+  permanent_fields = {{ toJson . }}
   {{- end }}
-  {{- if $root.Values.keepPersonIds }}
-  keep_person_ids = true
+  {{- if hasKey $root.Values "keepPersonIds" }}
+  keep_person_ids = {{ $root.Values.keepPersonIds }}
   {{- end }}
-  {{- if $root.Values.keepAnswers }}
-  keep_answers = true
-  {{- end }}
-  {{- if $root.Values.joinChats }}
-  join_chats = true
+  {{- if hasKey $root.Values "keepAnswers" }}
+  keep_answers = {{ $root.Values.keepAnswers }}
   {{- end }}
   {{- if $root.Values.secrets.tenantKey }}
   tenant_key_file = "tenant.key"

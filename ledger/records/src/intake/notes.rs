@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::Intake;
 use crate::fields::field_of;
 use crate::label::Label;
-use crate::privacy::{Fields, PrivacyPolicy, is_permanent_line};
+use crate::privacy::{Fields, intake_policy, is_permanent_line};
 use crate::schema::{RecordKind, field};
 
 /// The names of the notes. They follow from the other fields, so they tell no two records apart.
@@ -19,9 +19,9 @@ pub const NOTES: [&str; 2] = [
 ];
 
 impl Intake<'_> {
-    /// Call it after the default policy has divided the fields.
+    /// Call it after the intake's policy has divided the fields.
     pub(super) fn note_erasable_fields(&mut self) {
-        let policy = PrivacyPolicy::default();
+        let policy = intake_policy();
         let mut names = Vec::new();
         let mut results = Vec::new();
         for (name, value) in &self.fields.erasable {

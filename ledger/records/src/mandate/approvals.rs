@@ -184,6 +184,32 @@ impl Approvals {
             .any(|event| event.mandate.is_some())
     }
 
+    /// Returns the mandates of each model version's latest approvals, one for each category, with
+    /// the model's name. A withdrawal ends them.
+    pub fn latest_mandates(&self) -> Vec<(&str, &Mandate)> {
+        let mut all = Vec::new();
+        for (model, versions) in &self.models {
+            for lifecycle in versions.values() {
+                let mut latest = BTreeMap::new();
+                for event in lifecycle {
+                    if event.kind.is_some_and(ModelEvent::is_withdrawal) {
+                        latest.clear();
+                    } else if event.is_approval()
+                        && let Some(mandate) = event.terms()
+                    {
+                        latest.insert(&mandate.category, mandate);
+                    }
+                }
+                all.extend(
+                    latest
+                        .into_values()
+                        .map(|mandate| (model.as_str(), mandate)),
+                );
+            }
+        }
+        all
+    }
+
     /// Returns whether further uses of a model version fall under a mandate by an accepted approver.
     #[doc(hidden)]
     pub fn has_mandate_for(&self, model: &Model, approvers: &[String]) -> bool {

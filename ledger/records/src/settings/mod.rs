@@ -21,8 +21,9 @@ mod values;
 
 pub use candor_ledger::rules::settings::{DECISION, KIND, is_subject, subject};
 pub use values::{
-    Alerts, Approvers, Duties, Exemption, Group, MessageFormat, Organisation, People, Person,
-    RETENTION_DAYS_MAX, Retention, RetentionRule, Safeguards, Schedule, SignIn, Webhook,
+    Alerts, AlwaysLimited, Approvers, Duties, Exemption, Group, MessageFormat, Organisation,
+    People, Person, RETENTION_DAYS_MAX, Retention, RetentionRule, Safeguards, Schedule, SignIn,
+    Webhook,
 };
 
 /// The actor under which a restore repeats later entries.

@@ -154,7 +154,8 @@ pub struct SignIn {
     pub groups: Vec<Group>,
 }
 
-/// A group of the identity provider. Its members may sign in, and read the permanent fields.
+/// A group of the identity provider. Its members may sign in, and read the permanent fields. Like
+/// invited persons, they have only the roles that they are given.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Group {
@@ -165,12 +166,29 @@ pub struct Group {
     /// Whether its members may read contents, such as prompts.
     #[serde(default)]
     pub contents: bool,
-    /// Whether its members have only these roles, as an invited person does.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub limited: bool,
-    /// Whether the members of a limited group may erase contents.
+    #[serde(default)]
+    pub limited: AlwaysLimited,
+    /// Whether its members may erase contents.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub erases: bool,
+}
+
+/// A group's retired key `limited`. Its value is ignored, but it is stored as `true`: a console of
+/// 0.6.0 would otherwise widen the group's rights.
+#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
+#[serde(from = "bool", into = "bool")]
+pub struct AlwaysLimited;
+
+impl From<bool> for AlwaysLimited {
+    fn from(_: bool) -> Self {
+        Self
+    }
+}
+
+impl From<AlwaysLimited> for bool {
+    fn from(_: AlwaysLimited) -> Self {
+        true
+    }
 }
 
 /// The actors whose approvals count until the role `approve` is first granted.
@@ -334,9 +352,6 @@ impl SectionValue for SignIn {
     fn check(&self) -> Result<(), String> {
         for group in &self.groups {
             check_text("name", &group.name)?;
-            if group.erases && !group.limited {
-                return Err("only a limited group can be given the right to erase".to_owned());
-            }
             let mut roles = group.roles.iter();
             if let Some(role) = roles.find(|role| Role::named(role).is_none()) {
                 let role = escaped(role);

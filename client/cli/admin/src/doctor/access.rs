@@ -1,10 +1,12 @@
-//! The checks of what makes the nodes refuse a sound client: expiring tokens and full quotas.
+//! The checks of what makes the nodes refuse a sound client: expiring tokens, missing rights
+//! and full quotas.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use candor_client::Client;
-use candor_client::access::messages::Tenant;
+use candor_client::access::messages::{Tenant, TokenStatus};
+use candor_client::{Caller, Client};
 use candor_node::api::token_expiry;
 use indicatif::DecimalBytes;
 
@@ -13,6 +15,15 @@ use super::{Installation, age, format_roughly, now};
 
 /// A quota gets a warning once less than this part of it is left.
 const QUOTA_LEFT_DIVISOR: u64 = 10;
+
+/// The actors of the generated services that erase. No upgrade gives them a right.
+const ERASING_SERVICES: [(&str, &str); 2] = [
+    (
+        "gateway",
+        "erase a call that it links to an erased person later",
+    ),
+    ("console", "run retention on a schedule"),
+];
 
 pub(super) async fn check_tokens(installation: &Installation<'_>) -> anyhow::Result<Vec<Finding>> {
     let tokens = connect(installation).await?.admin().tokens().await;
@@ -30,6 +41,34 @@ pub(super) async fn check_tokens(installation: &Installation<'_>) -> anyhow::Res
         } else if expires < now.plus_millis(token_expiry::NOTICE_MS) {
             let left = format_roughly(Duration::from_micros(expires.0 - now.0));
             findings.push(Check::Tokens.warning(format!("{name} expires in {left}"), action));
+        }
+    }
+
+    for (actor, work) in ERASING_SERVICES {
+        let mut lacking = BTreeSet::new();
+        let mut able = BTreeSet::new();
+        let active = tokens
+            .iter()
+            .filter(|token| token.status() == TokenStatus::Active);
+        for holder in active
+            .map(Caller::of)
+            .filter(|holder| holder.actor == actor)
+        {
+            let tenants = if holder.may("write") {
+                &mut able
+            } else {
+                &mut lacking
+            };
+            tenants.insert(holder.tenant);
+        }
+
+        for tenant in lacking.difference(&able) {
+            findings.push(Check::Tokens.warning(
+                format!(
+                    "`{actor}` (tenant `{tenant}`) lacks the right `write`, so it cannot {work}"
+                ),
+                "add that right to its line in the token file: docs/operate/upgrades.md",
+            ));
         }
     }
 

@@ -1,11 +1,16 @@
 //! The checks of a client configuration: its addresses, its trust policy, its key ring and its settings.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use candor_client::{Connection, Fault, KeyRing};
+use candor_client::{Connection, Fault, KeyRing, Search};
 use candor_ledger::checkpoint::majority;
 use candor_ledger::entry::tenant::Register;
+use candor_ledger::escape::escaped;
+use candor_records::mandate::Approvals;
+use candor_records::names;
+use candor_records::schema::RecordKind;
 use futures::future::join_all;
 
 use super::nodes::Nodes;
@@ -134,24 +139,58 @@ pub(super) async fn check_key_ring(config: &dyn ClientConfig) -> anyhow::Result<
     )])
 }
 
-/// Checks that a client's reviews join their chats.
-///
-/// It is no warning if they do not: an upgrade alone must not change the doctor's exit status.
-pub(super) fn check_chats(config: &dyn ClientConfig) -> anyhow::Result<Vec<Finding>> {
-    let name = config.file()?;
-    let name = name.display();
-    Ok(vec![if config.client()?.privacy_policy().joins_chats() {
-        Check::Chats.ok(format!(
-            "`{name}` stores a review under a session's ID in that chat"
-        ))
-    } else {
-        Check::Chats.skipped(
+/// Checks that a client stores permanently each field that a mandate in force reads.
+pub(super) async fn check_fields(config: &dyn ClientConfig) -> anyhow::Result<Vec<Finding>> {
+    let client = config.client()?;
+    let name = format!("`{}`", config.file()?.display());
+    let caller = client.caller().await.with_context(|| name.clone())?;
+    let may_any = |rights: &[&str]| {
+        let mut rights = rights.iter();
+        caller
+            .as_ref()
+            .is_none_or(|caller| rights.any(|right| caller.may(right)))
+    };
+    if !may_any(&["append", "write"]) || !may_any(&["read", "audit", "entries"]) {
+        let message = format!("the token of {name} does not both add and read records");
+        let action = "pass an application's configuration to --client";
+        return Ok(vec![Check::Fields.skipped(message, action)]);
+    }
+
+    let search = Search {
+        kind: Some(RecordKind::Model.to_string()),
+        ..Search::default()
+    };
+    let events = client.find_all(&search).await;
+    let mut approvals = Approvals::default();
+    for event in events.with_context(|| format!("cannot read the mandates with {name}"))? {
+        approvals.add(&event.entry);
+    }
+
+    let mut readers: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
+    for (model, mandate) in approvals.latest_mandates() {
+        for field in mandate.unlisted_fields(client.privacy_policy()) {
+            let model = escaped(&names::display(model)).to_string();
+            readers.entry(field).or_default().insert(model);
+        }
+    }
+
+    let mut findings = Vec::new();
+    for (field, models) in readers {
+        let field = escaped(field);
+        let models = Vec::from_iter(models).join("`, `");
+        findings.push(Check::Fields.warning(
             format!(
-                "`{name}` lacks `join_chats`, so no verdict counts a review under a session's ID"
+                "{name} stores `{field}` as erasable, so the mandate of `{models}` cannot read it"
             ),
-            "if you record chats, set `join_chats = true` there: docs/reference/ids.md",
-        )
-    }])
+            &format!("if it is no personal data, add `{field}` to `permanent_fields` there"),
+        ));
+    }
+    if findings.is_empty() {
+        findings.push(Check::Fields.ok(format!(
+            "{name} lists every custom field that a mandate reads"
+        )));
+    }
+    Ok(findings)
 }
 
 fn compare_with_register(name: &str, ring: Option<&KeyRing>, register: &Register) -> Finding {

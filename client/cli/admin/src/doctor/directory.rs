@@ -26,7 +26,6 @@ pub struct Directory {
     /// The location that it is backed up to.
     pub backup: Option<String>,
     pub has_recovery_key: bool,
-    pub stops_for_successor: bool,
     /// The paths that are neither in the backup nor made again.
     pub undeclared: Vec<String>,
 }
@@ -115,13 +114,6 @@ impl Directory {
         }
         if self.path.join("recovery.key").exists() {
             remark("`recovery.key` would be lost with this machine: move it away".to_owned());
-        }
-        if !self.stops_for_successor {
-            remark(
-                "this directory goes on recording after a restore has replaced it: `candor backup \
-                 choose` changes that"
-                    .to_owned(),
-            );
         }
     }
 

@@ -140,8 +140,7 @@ impl Installation<'_> {
                 Check::KeyRing,
                 clients::check_key_ring(client).boxed_local(),
             ));
-            let chats = async { clients::check_chats(client) };
-            checks.push(self.run_check(Check::Chats, chats.boxed_local()));
+            checks.push(self.run_check(Check::Fields, clients::check_fields(client).boxed_local()));
         }
 
         checks.push(self.run_check(Check::Tokens, access::check_tokens(self).boxed_local()));

@@ -15,7 +15,7 @@ pub enum Check {
     Rules,
     Policy,
     KeyRing,
-    Chats,
+    Fields,
     Tokens,
     Quotas,
     Backup,

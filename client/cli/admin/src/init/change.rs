@@ -221,8 +221,6 @@ pub(super) fn new_plan(origin: String, tenant: String, platform: Platform) -> Pl
         tenant,
         upstream: DEFAULT_UPSTREAM.to_owned(),
         backup_mode: BackupMode::Continuous,
-        has_rules_6: true,
-        has_settings_0_6: true,
         ..Plan::default()
     }
 }

@@ -1,11 +1,14 @@
 //! The text of the configuration files, and the directories of those who work with a cluster.
 
 use anyhow::ensure;
-use serde_json::json;
 
 use super::credentials::{CA, METRICS_TOKEN};
 use super::plan::{BackupMode, Host, OPERATORS, Plan, Platform, Role, Tenant};
 use super::tree::FileTree;
+use crate::files::{
+    AnchorFile, ClientFile, Destination, GatewayAuth, GatewayFile, Index, NodeAddresses, NodeFile,
+    NodeIdentity, NodeKeys, Route, Tls,
+};
 use crate::service_list::{self, Service};
 
 pub(super) const POLICY: &str = "operator/policy";
@@ -13,6 +16,7 @@ pub(super) const OPERATOR_CLIENT: &str = "operator/client.toml";
 /// The files with which an anchor makes the backup.
 pub(super) const BACKUP_CLIENT: &str = "backup-client.toml";
 pub(super) const BACKUP_TOKEN: &str = "backup.token";
+const OPERATOR_TOKEN: &str = "operator.token";
 const TENANT_POLICY: &str = "tenant/policy";
 pub(super) const CLIENT_PORT: u16 = 7401;
 const PEER_PORT: u16 = 7402;
@@ -57,7 +61,7 @@ pub(super) fn write_for_people(
         tree.copy(CA, &format!("{directory}/ca.crt"))?;
     }
 
-    let operator = client(plan, OPERATORS, "operator.token", "checkpoint.note");
+    let operator = client(plan, OPERATORS, OPERATOR_TOKEN, "checkpoint.note");
     tree.put(OPERATOR_CLIENT, operator)?;
     let services = service_list::to_text(services)?;
     tree.put(&format!("operator/{}", service_list::FILE), services)?;
@@ -118,228 +122,158 @@ pub(super) fn client(plan: &Plan, tenant: &str, token: &str, checkpoint: &str) -
     let endpoints = plan
         .hosts_with(Role::Node)
         .map(|host| url(host, CLIENT_PORT));
-    let mut lines = Vec::new();
+    let mut file = ClientFile::new(endpoints.collect(), tenant, token);
+    file.ca_file = Some("ca.crt".into());
+    file.checkpoint_file = Some(checkpoint.into());
 
-    // JSON's strings and lists are also TOML's.
-    let mut set = |key: &str, value| lines.push(format!("{key} = {value}\n"));
-    set("endpoints", json!(endpoints.collect::<Vec<_>>()));
-    set("tenant", json!(tenant));
-    set("token_file", json!(token));
-    set("policy_file", json!("policy"));
-    set("ca_file", json!("ca.crt"));
-    set("checkpoint_file", json!(checkpoint));
-
-    if let Some(tenant) = plan.tenants().find(|other| other.name == tenant) {
-        set("tenant_key_file", json!("tenant.key"));
-        set("permanent_fields", json!(tenant.permanent_fields));
-        if plan.has_rules_6 {
-            set("output_keys", json!(true));
-            set("keep_person_ids", json!(true));
-            set("keep_digests", json!(true));
-        }
-        if plan.has_settings_0_6 {
-            set("keep_answers", json!(true));
-            set("join_chats", json!(true));
-        }
-        if let Some(anchor) = plan.hosts_with(Role::Anchor).next() {
-            set("index", json!(url(anchor, INDEX_PORT)));
-        }
+    let own_tenant = plan.tenants().find(|other| other.name == tenant);
+    if let Some(tenant) = &own_tenant {
+        file.tenant_key_file = Some("tenant.key".into());
+        file.permanent_fields = Some(tenant.permanent_fields.to_vec());
     }
-    lines.concat()
+    // `candor token create` passes the operator's on to the configurations that it writes.
+    if own_tenant.is_some() || token == OPERATOR_TOKEN {
+        let anchor = plan.hosts_with(Role::Anchor).next();
+        file.index = anchor.map(|anchor| url(anchor, INDEX_PORT));
+    }
+    file.to_text()
 }
 
 /// Returns a `node.toml`.
 pub(super) fn node(plan: &Plan, host: &Host, id: u64) -> String {
     // Under Compose the volume may hold keys from a rotation, which only a copying node uses.
     let (folder, copy) = match plan.platform {
-        Platform::Systemd => ("/var/lib/candor", false),
-        _ => ("/data/node", true),
+        Platform::Systemd => ("/var/lib/candor", Some(false)),
+        _ => ("/data/node", None),
     };
-    let client = host.listen_address(CLIENT_PORT);
-    let peer = host.listen_address(PEER_PORT);
-    let http = host.listen_address(HTTP_PORT);
-    let advertised_client = host.address(CLIENT_PORT);
-    let advertised_peer = host.address(PEER_PORT);
 
-    format!(
-        r#"# `candor ops config example` explains every key.
-[node]
-id = {id}
-folder = "{folder}"
-
-[listen]
-client = "{client}"
-peer = "{peer}"
-http = "{http}"
-
-[advertise]
-client = "{advertised_client}"
-peer = "{advertised_peer}"
-
-[tls]
-certificate = "tls/node.crt"
-key = "tls/node.key"
-ca = "tls/ca.crt"
-client_ca = "tls/client-ca.crt"
-
-[keys]
-tokens = "tokens"
-log = "log.key"
-copy = {copy}
-"#
-    )
-}
-
-/// The gateway's top-level setting for contents, which must precede its tables.
-pub(super) const INGESTED_CONTENT: &str = "\
-# Prompts and answers in telemetry are stored too, like those of the route below.
-store_ingested_content = true
-store_embeddings = false
-";
-
-/// Returns the gateway's top-level settings for contents and for the cache.
-pub(super) fn gateway_settings(plan: &Plan) -> String {
-    let mut settings = INGESTED_CONTENT.to_owned();
-    if plan.has_rules_6 {
-        settings += SETTINGS_0_5;
-    }
-    if plan.has_settings_0_6 {
-        settings += SETTINGS_0_6;
-    }
-    settings
-}
-
-const SETTINGS_0_5: &str = r#"# Calls that differ only in a session ID share cached answers. An upstream that remembers sessions needs "separate".
-cache_sessions = "shared"
-# A call's record has its numeric parameters, such as the temperature.
-record_parameters = true
-# A shipped log line with a model and its usage, but no result, is a call.
-ingest_lines_as_calls = true
-"#;
-
-const SETTINGS_0_6: &str = "\
-# Structured output through a forced tool is cached, and so is a label that `max_tokens` ended.
-cache_classifiers = true
-# Records that the JSON API journals get a running number, so that a lost one shows.
-number_records = true
-";
-
-const STORED_CONTENT: &str = "\
-# Prompts and answers are stored, encrypted and erasable. With `false`, only their digests are recorded.
-store_content = true
-";
-
-/// Returns a `gateway.toml` as the releases wrote it whose gateways stored no contents.
-pub(super) fn without_contents(gateway: &str) -> String {
-    gateway
-        .replace(&format!("{INGESTED_CONTENT}\n"), "")
-        .replace(STORED_CONTENT, "")
+    let file = NodeFile {
+        node: NodeIdentity {
+            id,
+            folder: folder.into(),
+        },
+        listen: NodeAddresses {
+            client: host.listen_address(CLIENT_PORT),
+            peer: host.listen_address(PEER_PORT),
+            http: Some(host.listen_address(HTTP_PORT)),
+        },
+        advertise: Some(NodeAddresses {
+            client: host.address(CLIENT_PORT),
+            peer: host.address(PEER_PORT),
+            http: None,
+        }),
+        tls: Some(Tls {
+            ca: Some("tls/ca.crt".into()),
+            client_ca: Some("tls/client-ca.crt".into()),
+            ..tls_of(Role::Node)
+        }),
+        keys: NodeKeys {
+            tokens: "tokens".into(),
+            log: Some("log.key".into()),
+            copy,
+        },
+    };
+    file.to_text()
 }
 
 /// Returns a `gateway.toml`.
 pub(super) fn gateway(plan: &Plan, host: &Host, has_upstream_key: bool) -> String {
-    let listen = host.listen_address(GATEWAY_PORT);
-    let settings = gateway_settings(plan);
-    let routes = gateway_routes(&plan.tenant_of(host), has_upstream_key);
-    format!(
-        r#"# `candor gateway example` explains every key.
-listen = "{listen}"
-client = "client.toml"
-folder = "/var/lib/candor-gateway/journal"
-
-{settings}
-[tls]
-certificate = "tls.crt"
-key = "tls.key"
-
-{routes}"#
-    )
+    let file = GatewayFile {
+        listen: Some(host.listen_address(GATEWAY_PORT)),
+        client: Some("client.toml".into()),
+        folder: Some("/var/lib/candor-gateway/journal".into()),
+        tls: Some(tls_of(Role::Gateway)),
+        ..gateway_routes(&plan.tenant_of(host), has_upstream_key)
+    };
+    file.to_text()
 }
 
-/// Returns the gateway's `[auth]` and `[[routes]]`.
-pub(super) fn gateway_routes(tenant: &Tenant<'_>, has_upstream_key: bool) -> String {
+/// Describes a gateway's callers and routes, which is the part that the chart takes as a value.
+pub(super) fn gateway_routes(tenant: &Tenant<'_>, has_upstream_key: bool) -> GatewayFile {
     // The pattern admits later tokens from `candor token create` without a new configuration.
-    let callers = tenant.applications.iter().map(String::as_str);
-    let callers = json!(callers.chain(["app-*"]).collect::<Vec<_>>());
-    let upstream = json!(tenant.upstream);
-    let key = if has_upstream_key {
-        "key_file = \"upstream.key\"\n"
-    } else {
-        ""
-    };
-    format!(
-        r#"[auth]
-callers = {callers}
+    let callers = tenant.applications.iter().cloned();
+    let callers = callers.chain(["app-*".to_owned()]).collect();
 
-[[routes]]
-name = "default"
-upstream = {upstream}
-{STORED_CONTENT}{key}"#
-    )
+    GatewayFile {
+        auth: Some(GatewayAuth { callers }),
+        routes: vec![Route {
+            name: "default".into(),
+            upstream: tenant.upstream.into(),
+            key_file: has_upstream_key.then(|| "upstream.key".into()),
+        }],
+        ..GatewayFile::default()
+    }
 }
 
 /// Returns an `anchor.toml`.
 pub(super) fn anchor(plan: &Plan, host: &Host) -> String {
-    let listen = host.listen_address(ANCHOR_PORT);
-    let index = host.listen_address(INDEX_PORT);
-    let name = &host.name;
-    let daily = daily_section(plan, "/var/lib/candor-anchor/anchors");
-    let backup = if plan.anchor_backs_up(host) {
-        let table = backup_section(plan, "/var/lib/candor-anchor/backup");
-        format!("\n{table}client = \"{BACKUP_CLIENT}\"\n")
-    } else {
-        String::new()
+    let tls = tls_of(Role::Anchor);
+    let backup = Destination {
+        client: Some(BACKUP_CLIENT.into()),
+        ..destination(plan.backup_to.as_deref(), "/var/lib/candor-anchor/backup")
     };
-    format!(
-        r#"# `candor ops anchor example` shows how to add witnesses and time stamps.
-client = "client.toml"
-state = "/var/lib/candor-anchor"
-listen = "{listen}"
-metrics_token_file = "prometheus.token"
 
-[tls]
-certificate = "tls.crt"
-key = "tls.key"
+    let file = AnchorFile {
+        daily: Some(destination(
+            plan.anchors_to.as_deref(),
+            "/var/lib/candor-anchor/anchors",
+        )),
+        index: Some(Index {
+            listen: host.listen_address(INDEX_PORT),
+            host: Some(host.name.clone()),
+            ca_file: Some("ca.crt".into()),
+            certificate_file: Some(tls.certificate),
+            key_file: Some(tls.key),
+        }),
+        backup: plan.anchor_backs_up(host).then_some(backup),
+        ..service_file(host, Role::Anchor, ANCHOR_PORT)
+    };
+    file.to_text()
+}
 
-{daily}
-[index]
-listen = "{index}"
-host = "{name}"
-ca_file = "ca.crt"
-certificate_file = "tls.crt"
-key_file = "tls.key"
-{backup}"#
-    )
+/// Returns the part of `anchor.toml` that the chart takes as a value.
+pub(super) fn chart_anchor(plan: &Plan) -> String {
+    let file = AnchorFile {
+        daily: Some(destination(plan.anchors_to.as_deref(), "/data/anchors")),
+        ..AnchorFile::default()
+    };
+    file.to_text()
 }
 
 /// Returns the `backup.toml` of a continuous backup that has a process of its own.
 pub(super) fn backup(plan: &Plan, host: &Host) -> String {
-    let listen = host.listen_address(BACKUP_PORT);
-    let table = backup_section(plan, "/var/lib/candor-backup/backup");
-    format!(
-        r#"# `candor ops anchor example` explains every key.
-client = "client.toml"
-state = "/var/lib/candor-backup"
-listen = "{listen}"
-metrics_token_file = "prometheus.token"
-
-[tls]
-certificate = "tls.crt"
-key = "tls.key"
-
-{table}"#
-    )
+    let file = AnchorFile {
+        backup: Some(destination(
+            plan.backup_to.as_deref(),
+            "/var/lib/candor-backup/backup",
+        )),
+        ..service_file(host, Role::Backup, BACKUP_PORT)
+    };
+    file.to_text()
 }
 
-fn backup_section(plan: &Plan, default: &str) -> String {
-    let to = json!(plan.backup_to.as_deref().unwrap_or(default));
-    format!("[backup]\nto = {to}\n")
+/// Describes what the anchor and the backup have in common.
+fn service_file(host: &Host, role: Role, port: u16) -> AnchorFile {
+    AnchorFile {
+        client: Some("client.toml".into()),
+        state: Some(format!("/var/lib/candor-{}", role.name())),
+        listen: Some(host.listen_address(port)),
+        metrics_token_file: Some("prometheus.token".into()),
+        tls: Some(tls_of(role)),
+        ..AnchorFile::default()
+    }
 }
 
-/// Returns the anchor's `[daily]`.
-pub(super) fn daily_section(plan: &Plan, default: &str) -> String {
-    let to = json!(plan.anchors_to.as_deref().unwrap_or(default));
-    format!("[daily]\nto = {to}\n")
+fn tls_of(role: Role) -> Tls {
+    let (certificate, key) = role.tls_files();
+    Tls::new(certificate, key)
+}
+
+fn destination(chosen: Option<&str>, default: &str) -> Destination {
+    Destination {
+        to: chosen.unwrap_or(default).to_owned(),
+        client: None,
+    }
 }
 
 /// Returns the variables that a role's unit reads, if it needs any.

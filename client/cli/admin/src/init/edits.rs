@@ -7,15 +7,15 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use candor_client::internal::CONFIG_VERSION;
 use toml::Table;
 use zeroize::Zeroizing;
 
-use super::configs;
 use super::description::{self, Description, HOSTS};
 use super::plan::{Host, Plan, Platform, Role};
 use super::render::{Config, ENVIRONMENT, FILES, Layers, Renderer, variables};
 use super::tree::{FileTree, Listing};
-use super::{overlay, toml_text};
+use super::{overlay, toml_text, upgrade};
 
 type Bytes = Zeroizing<Vec<u8>>;
 
@@ -38,7 +38,6 @@ impl Edits {
     ) -> anyhow::Result<Self> {
         let mut edits = Self::default();
         if last.plan.platform == Platform::Kubernetes {
-            keep_chart_without_contents(tree, description)?;
             return Ok(edits);
         }
 
@@ -142,18 +141,16 @@ impl Edits {
             return Ok(None);
         };
 
-        // A gateway of an earlier release goes on storing no contents, edited or not.
-        let is_current = tree.was_written(&path, &rendered);
-        let is_released =
-            !is_current && tree.was_written(&path, configs::without_contents(&rendered));
-        let is_candidate = is_released || (is_current && tree.is_edited(&path)?);
-        if !is_candidate || !tree.has(&path)? || tree.has(&format!("proposed/{path}"))? {
+        let is_as_rendered = tree.was_written(&path, &rendered);
+        let is_candidate = is_as_rendered || last.plan.version < CONFIG_VERSION;
+        if !is_candidate || !tree.is_edited(&path)? || tree.has(&format!("proposed/{path}"))? {
             return Ok(None);
         }
 
         let parsed = tree.text(&path).and_then(|text| toml_text::parse(&text));
         match parsed.and_then(|settings| last.check(config, &settings).map(|()| settings)) {
-            Ok(settings) => Ok(Some(settings)),
+            Ok(settings) if is_as_rendered => Ok(Some(settings)),
+            Ok(settings) => upgrade::edited_settings(last, config, settings),
             Err(error) => {
                 self.warnings.push(format!(
                     "`{}` has edits that no other host gets, because it is invalid: {error:#}",
@@ -283,22 +280,6 @@ fn edited_file(
         .flat_map(|line| [line, "\n"])
         .collect();
     Ok(Some(Zeroizing::new(own.into_bytes())))
-}
-
-/// Makes the gateways of an earlier release's chart go on storing no contents.
-fn keep_chart_without_contents(
-    tree: &FileTree<'_>,
-    description: &mut Description,
-) -> anyhow::Result<()> {
-    let values = "kubernetes/values.json";
-    if description.exists() || !tree.has(values)? || tree.text(values)?.contains("store_content") {
-        return Ok(());
-    }
-
-    let settings =
-        "store_ingested_content = false\nroutes = [{name = 'default', store_content = false}]";
-    description.set(&[Role::Gateway.name()], toml_text::parse(settings)?);
-    Ok(())
 }
 
 /// Hands the settings of a lost host to the one that replaces it under another name. Returns a

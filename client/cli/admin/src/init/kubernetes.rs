@@ -96,11 +96,10 @@ fn secret(
 
 fn chart_values(renderer: &Renderer<'_>, policy: Option<&str>) -> anyhow::Result<Value> {
     let plan = renderer.plan;
-    let routes = configs::gateway_routes(&plan.first_tenant(), renderer.has_upstream_key);
-    let gateway = format!("{}\n{routes}", configs::gateway_settings(plan));
+    let gateway =
+        configs::gateway_routes(&plan.first_tenant(), renderer.has_upstream_key).to_text();
     let gateway = renderer.chart_config(Role::Gateway, gateway)?;
-    let anchor = configs::daily_section(plan, "/data/anchors");
-    let anchor = renderer.chart_config(Role::Anchor, anchor)?;
+    let anchor = renderer.chart_config(Role::Anchor, configs::chart_anchor(plan))?;
 
     let name = |suffix| secret_name(plan, suffix);
     // The clients of the cluster cannot start before there is a policy.
@@ -132,19 +131,6 @@ fn chart_values(renderer: &Renderer<'_>, policy: Option<&str>) -> anyhow::Result
             "continuous": plan.backup_mode == BackupMode::Continuous,
         },
     });
-
-    if plan.has_rules_6
-        && let Some(values) = values.as_object_mut()
-    {
-        values.insert("outputKeys".to_owned(), true.into());
-        values.insert("keepPersonIds".to_owned(), true.into());
-    }
-    if plan.has_settings_0_6
-        && let Some(values) = values.as_object_mut()
-    {
-        values.insert("keepAnswers".to_owned(), true.into());
-        values.insert("joinChats".to_owned(), true.into());
-    }
 
     // Without settings, the key is left to another file of values.
     let node = renderer.chart_config(Role::Node, String::new())?;

@@ -13,6 +13,7 @@
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use candor_client::internal::CONFIG_VERSION;
 use candor_services::Usage;
 use candor_storage::file;
 
@@ -46,6 +47,7 @@ mod report;
 mod tokens;
 mod toml_text;
 mod tree;
+mod upgrade;
 
 /// The inputs of one run.
 pub struct Options {
@@ -250,6 +252,12 @@ fn prepare(options: &Options, tree: &mut FileTree<'_>, plans: &mut Plans) -> any
         let unedited = description.clone();
         let last = options.renderer(before, &unedited, tree.has(UPSTREAM_KEY)?);
         edits = Edits::find(tree, &last, description)?;
+        if before.version < CONFIG_VERSION {
+            let edited = description.clone();
+            let last = options.renderer(before, &edited, tree.has(UPSTREAM_KEY)?);
+            let notes = upgrade::keep_gateway_choices(tree, &last, description)?;
+            tree.notes.extend(notes);
+        }
         retired = options.change.directories_to_retire(before, plan);
     }
     for (old, new) in replaced.iter().filter(|(old, new)| old != new) {
@@ -257,6 +265,7 @@ fn prepare(options: &Options, tree: &mut FileTree<'_>, plans: &mut Plans) -> any
             .extend(edits::hand_over_settings(description, old, new));
     }
     description.record(described.as_ref(), plan)?;
+    plan.version = CONFIG_VERSION;
 
     // 2. Try it.
     let upstream_key = options.upstream_key_file.as_deref();

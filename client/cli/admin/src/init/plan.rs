@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use candor_storage::file::AtomicWrite;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr};
 
@@ -40,13 +41,14 @@ pub struct Plan {
     pub(super) other_tenants: BTreeMap<String, OtherTenant>,
     #[serde(default)]
     pub(super) backup_mode: BackupMode,
-    /// Whether the files use what came with version 6 of the rules. Programs of 0.4.0 and earlier
-    /// refuse that, so a deployment of their time goes on without it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) has_rules_6: bool,
-    /// Whether the files have the settings that came with 0.6.0, which earlier programs refuse too.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) has_settings_0_6: bool,
+    /// The version of the configurations that the last run wrote, or 0 if they had none.
+    #[serde(default)]
+    pub(super) version: u64,
+    /// Retired keys, which stored plans have.
+    #[serde(default, skip_serializing, rename = "has_rules_6")]
+    pub(super) _has_rules_6: IgnoredAny,
+    #[serde(default, skip_serializing, rename = "has_settings_0_6")]
+    pub(super) _has_settings_0_6: IgnoredAny,
     pub(super) backup_to: Option<String>,
     pub(super) anchors_to: Option<String>,
     pub(super) feed_to: Option<String>,
@@ -358,9 +360,9 @@ impl Role {
         let tenant = plan.tenant_of(host).name;
         Some(match self {
             Self::Node => return None,
-            Self::Gateway if plan.has_rules_6 => Grant::new(tenant, "read,append,invalidate"),
-            Self::Gateway => Grant::new(tenant, "read,append"),
-            Self::Console => Grant::new(tenant, "audit,append"),
+            // Both erase: the gateway what it learns of late, and the console on its schedule.
+            Self::Gateway => Grant::new(tenant, "read,write"),
+            Self::Console => Grant::new(tenant, "audit,write"),
             Self::Anchor => Grant::new("_anchor", "anchor,audit-all"),
             Self::Backup => Grant::new(OPERATORS, "backup"),
             Self::Feed => Grant::new(OPERATORS, "audit-all"),

@@ -14,6 +14,7 @@ use super::description::{self, CLIENT, Description, HOSTS, TENANTS};
 use super::plan::{Host, OPERATORS, Plan, Platform, Role};
 use super::tree::{FileTree, Listing};
 use super::{overlay, toml_text};
+use crate::files::ClientFile;
 
 /// The directory of the operator's own files.
 pub(super) const FILES: &str = "files";
@@ -172,13 +173,17 @@ impl<'a> Renderer<'a> {
 
     /// Returns the file's settings with both layers.
     pub(super) fn settings(&self, config: &Config<'_>) -> anyhow::Result<Table> {
-        let mut settings = toml_text::parse(&config.generated)?;
+        Ok(self.with_description(config, toml_text::parse(&config.generated)?))
+    }
+
+    /// Applies what the description says about a file.
+    pub(super) fn with_description(&self, config: &Config<'_>, mut settings: Table) -> Table {
         for layer in [&config.layers.shared, &config.layers.own] {
             if let Some(changes) = self.description.get(layer) {
                 overlay::apply(&mut settings, changes);
             }
         }
-        Ok(settings)
+        settings
     }
 
     pub(super) fn render(&self, config: &Config<'_>) -> anyhow::Result<String> {
@@ -204,7 +209,10 @@ impl<'a> Renderer<'a> {
     pub(super) fn check(&self, config: &Config<'_>, settings: &Table) -> anyhow::Result<()> {
         let text = toml::to_string(settings)?;
         match config.role {
-            _ if config.is_client() => Ok(candor_client::check_config(&text)?),
+            _ if config.is_client() => match ClientFile::parse(&text) {
+                Ok(_) => Ok(()),
+                Err(error) => bail!("invalid client configuration: {}", error.message()),
+            },
             Role::Node => {
                 let id = candor_node::config::Config::parse(&text)?.node.id;
                 ensure!(Some(id) == config.host.node_id, "`node.id` cannot be set");

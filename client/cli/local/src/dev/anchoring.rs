@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::Context as _;
+use candor_admin::files::{AnchorFile, ClientFile, Heads, Index, Witness};
 use candor_client::Config;
 use candor_ledger::entry::reserved;
 use candor_ledger::policy::Policy;
@@ -57,12 +58,10 @@ pub(super) fn node_urls(cluster: &Cluster) -> Vec<String> {
     cluster.nodes().map(url).collect()
 }
 
-/// Sends the anchor's log to its file. Call this once, after the nodes have started.
-pub(super) fn start_log(folder: &DevDirectory, reporter: &dyn Reporter) -> anyhow::Result<()> {
+pub(super) fn open_log(folder: &DevDirectory) -> anyhow::Result<File> {
     let log = folder.path("logs/anchor.log");
     let file = File::options().create(true).append(true).open(&log);
-    reporter.log_anchor_to(file.with_context(|| format!("cannot write `{}`", log.display()))?);
-    Ok(())
+    file.with_context(|| format!("cannot write `{}`", log.display()))
 }
 
 pub(super) fn index_address(folder: &DevDirectory) -> String {
@@ -185,12 +184,8 @@ async fn write_witnessed_policy(
 fn write_client_configs(folder: &DevDirectory, index: &str) -> anyhow::Result<()> {
     let path = folder.path("client.toml");
     let endpoints = Config::read(&path)?.endpoints;
-    let anchor = format!(
-        "endpoints = {endpoints:?}\ntenant = \"{}\"\ntoken_file = \"anchor.token\"\n\
-         policy_file = \"policy\"\n",
-        reserved::TENANT
-    );
-    fs::write(folder.path("anchor-client.toml"), anchor)?;
+    let anchor = ClientFile::new(endpoints, reserved::TENANT, "anchor.token");
+    fs::write(folder.path("anchor-client.toml"), anchor.to_text())?;
 
     let text = read_text(&path)?;
     if !text.lines().any(|line| line.starts_with("index ")) {
@@ -201,21 +196,26 @@ fn write_client_configs(folder: &DevDirectory, index: &str) -> anyhow::Result<()
 }
 
 fn anchor_config(watcher: &str, checker: &str, index: &str) -> String {
-    format!(
-        "# Written by `candor dev`. `candor ops anchor example` describes every key.\n\
-         client = \"anchor-client.toml\"\n\
-         state = \"anchor-state\"\n\n\
-         [heads]\n\
-         key = \"head.key\"\n\
-         interval = \"2s\"\n\n\
-         [[heads.witness]]\n\
-         name = \"watcher\"\n\
-         url = \"http://{watcher}\"\n\
-         key = \"{checker}\"\n\
-         checker = true\n\n\
-         [index]\n\
-         listen = \"{index}\"\n"
-    )
+    let file = AnchorFile {
+        client: Some("anchor-client.toml".into()),
+        state: Some("anchor-state".into()),
+        heads: Some(Heads {
+            key: "head.key".into(),
+            interval: "2s".into(),
+            witness: vec![Witness {
+                name: "watcher".into(),
+                url: format!("http://{watcher}"),
+                key: checker.into(),
+                checker: true,
+            }],
+        }),
+        index: Some(Index {
+            listen: index.into(),
+            ..Index::default()
+        }),
+        ..AnchorFile::default()
+    };
+    file.to_text()
 }
 
 impl Service for Watcher {

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use candor_client::{Client, Config};
+use candor_admin::files::ClientFile;
+use candor_client::{Client, Config, TenantKey};
 use candor_node::principal::Right;
 use candor_services::files::read_text;
 use candor_services::secrets::{fill_random, write_secret};
@@ -122,35 +123,18 @@ impl DevDirectory {
         }
     }
 
-    /// Gives a new cluster's client configuration a tenant key and a list of permanent fields.
-    pub(crate) fn add_privacy_settings(&self) -> anyhow::Result<()> {
-        let config = self.path("client.toml");
+    /// Gives a new cluster's client configuration a tenant key.
+    pub(crate) fn add_tenant_key(&self) -> anyhow::Result<()> {
+        let path = self.path("client.toml");
+        let mut config = ClientFile::read(&path)?;
         let key = self.path("tenant.key");
         if !key.exists() {
-            let tenant = Config::read(&config)?.tenant;
-            let secret =
-                candor_client::TenantKey::generate(&tenant, &mut fill_random)?.to_secret_text();
+            let secret = TenantKey::generate(&config.tenant, &mut fill_random)?.to_secret_text();
             write_secret(&key, &secret)?;
         }
 
-        let settings = "# Encrypts outputs and contents, and keys pseudonyms and hashes of prompts.\n\
-                        tenant_key_file = \"tenant.key\"\n\
-                        # Custom record fields that are permanent. All others are erasable.\n\
-                        permanent_fields = []\n\
-                        # Each cached output has its own key, so that it can be proved and erased alone.\n\
-                        output_keys = true\n\
-                        # A cached call keeps its person's ID, encrypted and erasable, for `candor cache recipients`.\n\
-                        keep_person_ids = true\n\
-                        # A digest of your own, such as `input_hash`, can be read back from the erasable content.\n\
-                        keep_digests = true\n\
-                        # The record of a call to `get_or_compute` keeps its answer, as erasable content.\n\
-                        keep_answers = true\n\
-                        # A review or an outcome under the ID of a session or a call is stored in that chat.\n\
-                        join_chats = true\n";
-        Ok(file::replace(
-            &config,
-            fs::read_to_string(&config)? + settings,
-        )?)
+        config.tenant_key_file = Some("tenant.key".into());
+        Ok(file::replace(&path, config.to_text())?)
     }
 
     /// Registers the tenant key, unless the tenant has a register or the ledger cannot have one.

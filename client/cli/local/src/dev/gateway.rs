@@ -28,18 +28,22 @@ pub(super) async fn run(
         .upstream
         .clone()
         .unwrap_or_else(|| format!("http://{mock_address}/v1"));
-    let cache = options.cache.unwrap_or(CacheMode::All);
+    let is_mock = upstream.contains(&mock_address.to_string());
+    // The mock is there to show the cache.
+    let cache = options
+        .cache
+        .or(is_mock.then_some(CacheMode::All))
+        .unwrap_or_default();
 
-    let mut config = Settings::for_upstream(upstream.clone(), cache);
+    let mut config = Settings::for_upstream(&upstream, cache);
     config.share_sessions("default");
     config.listen = localhost(port);
     config.folder = folder.path("gateway");
     config.client = Some(folder.path("client.toml"));
-    for route in &mut config.routes {
-        route.store_content = options.store_content;
+    if let Some(is_stored) = options.store_content {
+        config.override_contents(is_stored);
     }
 
-    let is_mock = upstream.contains(&mock_address.to_string());
     let on_ready = move |address| {
         let description = if is_mock {
             "a mock model that replays recorded responses"
@@ -49,15 +53,6 @@ pub(super) async fn run(
         reporter.notice(&format!(
             "gateway     set `base_url` to http://{address}/v1; the upstream is {description}"
         ));
-
-        if !is_mock && cache == CacheMode::All {
-            reporter.notice("            a repeated call gets the cached response, at any temperature: `--cache off` forwards all");
-        }
-        if !is_mock && !options.store_content {
-            reporter.notice(
-                "            prompts are not stored: `--store-content` stores them, encrypted",
-            );
-        }
     };
     let gateway = serve(config, stop, on_ready);
     if !is_mock {

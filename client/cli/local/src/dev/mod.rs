@@ -75,7 +75,7 @@ pub struct Options {
     pub cache: Option<CacheMode>,
     /// Makes the gateway store requests and responses.
     #[doc(hidden)]
-    pub store_content: bool,
+    pub store_content: Option<bool>,
     /// Runs the console while serving.
     pub console: bool,
 }
@@ -94,8 +94,8 @@ pub trait Reporter: Sync {
     /// Returns the callback for each of `total` steps. It is dropped after the last.
     fn progress(&self, label: &'static str, total: u64) -> Box<dyn Fn() + Send + Sync>;
 
-    /// Sends the `tracing` events of the anchor, which runs in this process, to a file.
-    fn log_anchor_to(&self, file: File);
+    /// Starts the log of the services that run in this process. The anchor's goes to a file.
+    fn start_log(&self, anchor: Option<File>);
 }
 
 /// An error message with the output of another program that explains it.
@@ -208,7 +208,7 @@ impl<'a> Dev<'a> {
             self.reporter.notice(&format!(
                 "initialized cluster {id} with {nodes} node{plural}"
             ));
-            self.folder.add_privacy_settings()?;
+            self.folder.add_tenant_key()?;
             if let Some(sample) = self.sample.take() {
                 let loaded =
                     Box::pin(sample.load(&self.folder, &self.cluster, self.reporter)).await;
@@ -218,9 +218,11 @@ impl<'a> Dev<'a> {
             self.folder.mark_initialized()?;
         }
 
-        if self.options.anchor {
-            anchoring::start_log(&self.folder, self.reporter)?;
-        }
+        let anchor_log = self
+            .options
+            .anchor
+            .then(|| anchoring::open_log(&self.folder));
+        self.reporter.start_log(anchor_log.transpose()?);
 
         // A reopened cluster must elect a leader first.
         self.cluster.leader().await?;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use candor_admin::files::{NodeAddresses, NodeFile, NodeIdentity, NodeKeys};
 use candor_client::{Environment, Operator, TlsFiles};
 use candor_ledger::signature::SigningKeys;
 use candor_node::config::Config;
@@ -75,16 +76,23 @@ impl Node {
         // Use a relative path, so that the cluster's directory can be moved.
         let folder = config_directory
             .and_then(|config_directory| self.folder.strip_prefix(config_directory).ok());
-        let text = format!(
-            "# Written for a local cluster; `candor ops config example` shows every key.\n\n\
-             [node]\nid = {id}\nfolder = \"{}\"\n\n\
-             [listen]\nclient = \"{}\"\npeer = \"{}\"\nhttp = \"{}\"\n\n\
-             [keys]\ntokens = \"tokens\"\n\n{sections}",
-            folder.unwrap_or(&self.folder).display(),
-            self.client_address,
-            self.peer_address,
-            self.http_address,
-        );
+        let file = NodeFile {
+            node: NodeIdentity {
+                id,
+                folder: folder.unwrap_or(&self.folder).display().to_string(),
+            },
+            listen: NodeAddresses {
+                client: self.client_address.clone(),
+                peer: self.peer_address.clone(),
+                http: Some(self.http_address.clone()),
+            },
+            keys: NodeKeys {
+                tokens: "tokens".into(),
+                ..NodeKeys::default()
+            },
+            ..NodeFile::default()
+        };
+        let text = format!("{}\n{sections}", file.to_text());
 
         Config::parse(&text)
             .with_context(|| format!("invalid configuration for node {id}:\n{text}"))?;

@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use candor_admin::files::ClientFile;
 use candor_client::Operator;
 use candor_client::operator::is_settled;
 use candor_client::operator::messages::{GetStatusResponse, SettledNode};
@@ -65,25 +66,16 @@ impl Cluster {
     }
 
     fn client_config(&self) -> anyhow::Result<String> {
-        let endpoints: Vec<_> = self
-            .nodes()
-            .map(|node| self.node(node).uri())
-            .map(|uri| format!("\"{uri}\""))
-            .collect();
+        let endpoints = self.nodes().map(|node| self.node(node).uri()).collect();
         let principal = self.principal("service-a")?;
-        Ok(format!(
-            "# Written for a local cluster: configuration for the `candor` CLI and the SDK.\n\
-             endpoints = [{}]\n\
-             tenant = \"{}\"\n\
-             token_file = \"{}.token\"\n\
-             policy_file = \"policy\"\n\
-             # The latest verified checkpoint. Later ones must be consistent with it.\n\
-             checkpoint_file = \"checkpoint.note\"\n\
-             misbehaviour_dir = \".\"\n",
-            endpoints.join(", "),
-            principal.tenant,
-            principal.actor,
-        ))
+        let token_file = format!("{}.token", principal.actor);
+
+        let file = ClientFile {
+            checkpoint_file: Some("checkpoint.note".into()),
+            misbehaviour_dir: Some(".".into()),
+            ..ClientFile::new(endpoints, &principal.tenant, token_file)
+        };
+        Ok(file.to_text())
     }
 
     /// Creates an operator client for a node.

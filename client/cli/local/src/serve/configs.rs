@@ -5,7 +5,12 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow};
+use candor_admin::files::{
+    AnchorFile, ClientFile, GatewayFile, Index, NodeAddresses, NodeFile, NodeIdentity, NodeKeys,
+    Tls,
+};
 use candor_client::Connection;
+use candor_client::internal::is_retired_key;
 use candor_ledger::entry::reserved;
 use candor_services::files::read_text;
 use candor_storage::file;
@@ -15,12 +20,22 @@ use super::layout::{
     ADMINISTRATOR_CLIENT, ADMINISTRATOR_TOKEN, ANCHOR_CLIENT, ANCHOR_CONFIG, ANCHOR_TOKEN, CA,
     CERTIFICATE, CERTIFICATE_KEY, CLIENT_CONFIG, CLIENT_TOKEN, DATA, GATEWAY_CLIENT,
     GATEWAY_CONFIG, GATEWAY_TOKEN, LOG_KEY, NODE_CONFIG, NODE_DATA, OPERATOR_CLIENT,
-    OPERATOR_TOKEN, OPERATORS, POLICY, TENANT, TENANT_KEY, TOKENS,
+    OPERATOR_TOKEN, OPERATORS, TENANT, TENANT_KEY, TOKENS,
 };
 use crate::nodes::ports;
 
 /// The node's client, peer and HTTP addresses, and that of the index.
 type Addresses = [SocketAddr; 4];
+
+/// The defaults that the files of earlier releases spell out, and that are no edits.
+const STATED_DEFAULTS: &str = "
+cache_sessions = 'shared'
+check_host = true
+keep_answers = true
+keep_person_ids = true
+store_embeddings = false
+store_ingested_content = true
+";
 
 pub(super) fn write() -> anyhow::Result<()> {
     let [client, peer, http, index] = match previous_addresses() {
@@ -64,7 +79,8 @@ pub(super) fn write() -> anyhow::Result<()> {
         (OPERATOR_CLIENT, OPERATORS, OPERATOR_TOKEN),
         (ANCHOR_CLIENT, reserved::TENANT, ANCHOR_TOKEN),
     ] {
-        let mut config = ConfigFile(client_template(tenant, token).parse()?);
+        let mut config = ConfigFile(client_template(tenant, token).to_text().parse()?);
+        config.set("index", format!("https://{index}"));
         config.set("endpoints", endpoints.clone());
         config.save(name)?;
     }
@@ -121,36 +137,21 @@ pub(super) fn edited_keys(directory: &Path) -> anyhow::Result<Vec<(&'static str,
     let mut edited = Vec::new();
     for (name, template) in [
         (NODE_CONFIG, node_template()),
-        (GATEWAY_CONFIG, gateway_template()),
+        (GATEWAY_CONFIG, gateway_template() + STATED_DEFAULTS),
         (ANCHOR_CONFIG, anchor_template()),
-        (CLIENT_CONFIG, owner_template()),
+        (CLIENT_CONFIG, owner_template() + STATED_DEFAULTS),
     ] {
         let original = flatten("", toml::from_str(&template)?);
         let mut settings = flatten("", toml::from_str(&read_text(&directory.join(name))?)?);
         settings.retain(|setting| {
-            !original.contains(setting) && !MANAGED.contains(&setting.0.as_str())
+            let (key, _) = setting;
+            !original.contains(setting) && !MANAGED.contains(&key.as_str()) && !is_retired_key(key)
         });
         if !settings.is_empty() {
             edited.push((name, settings.into_iter().map(|(key, _)| key).collect()));
         }
     }
     Ok(edited)
-}
-
-/// Returns the settings that a new deployment turns on, and that this directory does not have.
-pub(super) fn lacking_keys(directory: &Path) -> anyhow::Result<Vec<String>> {
-    let mut lacking = Vec::new();
-    for (name, template) in [
-        (GATEWAY_CONFIG, gateway_template()),
-        (CLIENT_CONFIG, owner_template()),
-    ] {
-        let generated: toml::Table = toml::from_str(&template)?;
-        let own: toml::Table = toml::from_str(&read_text(&directory.join(name))?)?;
-        let keys = generated.into_iter().map(|(key, _)| key);
-        // A deployment's gateway authenticates its callers instead.
-        lacking.extend(keys.filter(|key| !own.contains_key(key) && key != "check_host"));
-    }
-    Ok(lacking)
 }
 
 fn flatten(prefix: &str, table: toml::Table) -> Vec<(String, toml::Value)> {
@@ -233,101 +234,69 @@ impl ConfigFile {
     }
 }
 
-fn client_template(tenant: &str, token: &str) -> String {
-    format!(
-        r#"endpoints = []
-tenant = "{tenant}"
-token_file = "{token}"
-policy_file = "{POLICY}"
-ca_file = "{CA}"
-misbehaviour_dir = "."
-"#
-    )
+/// Each start fills in the addresses of these templates.
+fn client_template(tenant: &str, token: &str) -> ClientFile {
+    ClientFile {
+        index: Some(String::new()),
+        ca_file: Some(CA.into()),
+        misbehaviour_dir: Some(".".into()),
+        ..ClientFile::new(Vec::new(), tenant, token)
+    }
 }
 
 fn owner_template() -> String {
-    let connection = client_template(TENANT, CLIENT_TOKEN);
-    format!(
-        r#"{connection}# Serves proofs of completeness.
-index = ""
-# Encrypts outputs and contents, and keys pseudonyms and hashes of prompts.
-tenant_key_file = "{TENANT_KEY}"
-# Custom record fields that are permanent. All others are erasable.
-permanent_fields = []
-# Each cached output has its own key, so that it can be proved and erased alone.
-output_keys = true
-# A cached call keeps its person's ID, encrypted and erasable, for `candor cache recipients`.
-keep_person_ids = true
-# A digest of your own, such as `input_hash`, can be read back from the erasable content.
-keep_digests = true
-# The record of a call to `get_or_compute` keeps its answer, as erasable content.
-keep_answers = true
-# A review or an outcome under the ID of a session or a call is stored in that chat.
-join_chats = true
-"#
-    )
+    let file = ClientFile {
+        tenant_key_file: Some(TENANT_KEY.into()),
+        ..client_template(TENANT, CLIENT_TOKEN)
+    };
+    file.to_text()
 }
 
 fn node_template() -> String {
-    format!(
-        r#"# `candor ops config example` explains every key.
-[node]
-id = 1
-folder = "{DATA}/node"
-
-# If one of these ports is taken, a start chooses others, and updates the other files.
-[listen]
-client = ""
-peer = ""
-http = ""
-
-[tls]
-certificate = "{CERTIFICATE}"
-key = "{CERTIFICATE_KEY}"
-ca = "{CA}"
-
-[keys]
-tokens = "{TOKENS}"
-log = "{LOG_KEY}"
-copy = false
-"#
-    )
+    let file = NodeFile {
+        node: NodeIdentity {
+            id: 1,
+            folder: NODE_DATA.into(),
+        },
+        listen: NodeAddresses {
+            http: Some(String::new()),
+            ..NodeAddresses::default()
+        },
+        advertise: None,
+        tls: Some(Tls {
+            ca: Some(CA.into()),
+            ..Tls::new(CERTIFICATE, CERTIFICATE_KEY)
+        }),
+        keys: NodeKeys {
+            tokens: TOKENS.into(),
+            log: Some(LOG_KEY.into()),
+            copy: Some(false),
+        },
+    };
+    file.to_text()
 }
 
 fn gateway_template() -> String {
-    format!(
-        r#"# `candor gateway example` explains every key. The route of `--upstream` comes before any here.
-client = "{GATEWAY_CLIENT}"
-folder = "{DATA}/gateway"
-check_host = true
-store_ingested_content = true
-store_embeddings = false
-# Calls that differ only in a session ID share cached answers. An upstream that remembers sessions needs "separate".
-cache_sessions = "shared"
-# Structured output through a forced tool is cached, and so is a label that `max_tokens` ended.
-cache_classifiers = true
-# Records that the JSON API journals get a running number, so that a lost one shows.
-number_records = true
-# A call's record has its numeric parameters, such as the temperature.
-record_parameters = true
-# A shipped log line with a model and its usage, but no result, is a call.
-ingest_lines_as_calls = true
-"#
-    )
+    let file = GatewayFile {
+        client: Some(GATEWAY_CLIENT.into()),
+        folder: Some(format!("{DATA}/gateway")),
+        ..GatewayFile::default()
+    };
+    file.to_text()
 }
 
 fn anchor_template() -> String {
-    format!(
-        r#"# `candor ops anchor example` shows how to add witnesses and time stamps.
-client = "{ANCHOR_CLIENT}"
-state = "{DATA}/anchor"
-
-[index]
-listen = ""
-host = "127.0.0.1"
-ca_file = "{CA}"
-certificate_file = "{CERTIFICATE}"
-key_file = "{CERTIFICATE_KEY}"
-"#
-    )
+    let file = AnchorFile {
+        client: Some(ANCHOR_CLIENT.into()),
+        state: Some(format!("{DATA}/anchor")),
+        index: Some(Index {
+            listen: String::new(),
+            host: Some(Ipv4Addr::LOCALHOST.to_string()),
+            ca_file: Some(CA.into()),
+            certificate_file: Some(CERTIFICATE.into()),
+            key_file: Some(CERTIFICATE_KEY.into()),
+        }),
+        ..AnchorFile::default()
+    };
+    file.to_text()
 }

@@ -43,7 +43,6 @@ pub(super) fn hide_from_git() -> std::io::Result<()> {
 fn create_ledger_keys() -> anyhow::Result<()> {
     file::sync_directory(Path::new(".."))?;
     hide_from_git()?;
-    file::replace(Path::new(layout::ONE_WRITER), "")?;
 
     let log_key = Path::new(layout::LOG_KEY);
     if !log_key.exists() {
@@ -63,7 +62,7 @@ fn create_ledger_keys() -> anyhow::Result<()> {
 }
 
 fn create_tokens() -> anyhow::Result<()> {
-    use Right::{Admin, Anchor, Append, Audit, AuditAll, Backup, Invalidate, Operate, Read, Write};
+    use Right::{Admin, Anchor, Audit, AuditAll, Backup, Operate, Read, Write};
 
     let tokens = Path::new(layout::TOKENS);
     ensure!(
@@ -76,12 +75,8 @@ fn create_tokens() -> anyhow::Result<()> {
         add_token(tokens, Path::new(file), tenant, actor, rights)
     };
     add(layout::CLIENT_TOKEN, TENANT, "owner", &[Read, Write, Audit])?;
-    add(
-        layout::GATEWAY_TOKEN,
-        TENANT,
-        "gateway",
-        &[Read, Append, Invalidate],
-    )?;
+    // It erases what it learns of late.
+    add(layout::GATEWAY_TOKEN, TENANT, "gateway", &[Read, Write])?;
     // Programs act as the owner, and must not be able to appoint their own approvers.
     add(
         layout::ADMINISTRATOR_TOKEN,

@@ -52,11 +52,7 @@ impl Fence {
         };
 
         let rival = standing.poll().await?;
-        let must_stop = match rival {
-            Some(Rival::Chosen) => true,
-            Some(Rival::Successor(_)) => Path::new(layout::ONE_WRITER).exists(),
-            Some(Rival::Predecessor(_)) | None => false,
-        };
+        let must_stop = matches!(rival, Some(Rival::Chosen | Rival::Successor(_)));
         let directory = std::env::current_dir()?;
         let message = rival
             .as_ref()
@@ -109,15 +105,9 @@ pub async fn choose(directory: &Path, program: &Path) -> anyhow::Result<Vec<Stri
     if directory.join(layout::RESTORED).exists() {
         file::replace(&directory.join(layout::RESTORED), "")?;
     }
-    file::replace(&directory.join(layout::ONE_WRITER), "")?;
     // Its next server then copies again what the others have erased from its branch.
     file::replace(&directory.join(layout::UNFINISHED), "")?;
     Ok(rivals)
-}
-
-/// Returns whether a directory stops when it finds a successor.
-pub fn stops_for_successor(directory: &Path) -> bool {
-    directory.join(layout::ONE_WRITER).exists()
 }
 
 /// Makes a file have this text, or not exist.

@@ -4,10 +4,11 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
+use candor_admin::files::ClientFile;
 use candor_admin::service_list::{self, Service};
 use candor_gateway::{CacheMode, RouteSettings, Settings};
 
-use super::layout::{CLIENT_TOKEN, GATEWAY_CONFIG};
+use super::layout::{CLIENT_CONFIG, CLIENT_TOKEN, GATEWAY_CONFIG};
 
 /// Tells `candor doctor` where the gateway should be.
 pub(super) fn list_for_doctor(settings: &Settings) -> anyhow::Result<()> {
@@ -40,10 +41,11 @@ pub(super) fn routes_for(
         return Ok(Vec::new());
     };
 
-    let mut settings = Settings::for_upstream(upstream.to_owned(), cache);
+    let mut settings = Settings::for_upstream(upstream, cache);
     settings.validate().map_err(anyhow::Error::msg)?;
+    // Every release has stored these, so an upgrade has nothing to keep.
     for route in &mut settings.routes {
-        route.store_content = true;
+        route.store_content = Some(true);
     }
     Ok(settings.routes)
 }
@@ -53,7 +55,7 @@ pub(super) fn read_settings(
     routes: &[RouteSettings],
     listen: Option<SocketAddr>,
 ) -> anyhow::Result<Settings> {
-    let mut settings = Settings::read(Path::new(GATEWAY_CONFIG))?;
+    let mut settings = read_file(Path::new(""))?;
     settings.routes.splice(..0, routes.iter().cloned());
     for route in routes {
         settings.share_sessions(&route.name);
@@ -72,6 +74,17 @@ pub(super) fn read_settings(
              `{CLIENT_TOKEN}` as the API key"
         );
     }
+
+    settings.apply_upgrade().map_err(anyhow::Error::msg)?;
+    Ok(settings)
+}
+
+/// Reads a directory's `gateway.toml`.
+pub(super) fn read_file(directory: &Path) -> anyhow::Result<Settings> {
+    let mut settings = Settings::read(&directory.join(GATEWAY_CONFIG))?;
+    // A restored directory has no journal that could show its age.
+    let client = ClientFile::read(&directory.join(CLIENT_CONFIG))?;
+    settings.predates_defaults |= client.version.is_none();
     Ok(settings)
 }
 

@@ -9,7 +9,7 @@ use candor_gateway::Journal;
 use candor_services::files::read_text;
 use candor_storage::file;
 
-use super::{backup_location, configs, layout, locks, paths};
+use super::{backup_location, configs, gateway, layout, locks, paths};
 
 /// A ledger that nobody can serve for as long as this process runs.
 pub struct Handover {
@@ -45,7 +45,7 @@ impl Handover {
             bail!(rival);
         }
 
-        let journal = candor_gateway::Settings::read(&root.join(layout::GATEWAY_CONFIG))?.folder;
+        let journal = gateway::read_file(root)?.folder;
         if journal.exists() {
             let backlog = Journal::read_backlog(&journal)?;
             ensure!(
@@ -76,13 +76,15 @@ impl Handover {
             }
         }
 
-        let lacking = configs::lacking_keys(&self.root)?;
-        if !lacking.is_empty() {
-            warnings.push(format!(
-                "the deployment's files have settings that the directory did not have: {}. They \
-                 change what is stored or cached: see docs/operate/upgrades.md",
-                lacking.join(", ")
-            ));
+        let mut settings = gateway::read_file(&self.root)?;
+        settings.apply_upgrade().map_err(anyhow::Error::msg)?;
+        if !settings.stores_ingested_content() {
+            warnings.push(
+                "the deployment's gateway stores the contents of telemetry, which this directory's \
+                 did not: to keep that, set `store_ingested_content = false` under `[gateway]` in \
+                 `operator/deployment.toml`"
+                    .to_owned(),
+            );
         }
 
         let stored = paths::stored(&self.root)?;

@@ -15,9 +15,6 @@ pub(super) const POLICY: &str = "policy";
 pub(super) const RECOVERY_KEY: &str = "recovery.key";
 pub(super) const RECIPIENT: &str = "services/recovery.recipient";
 
-/// Exists if the directory stops when it finds a successor. One of release 0.4.0 or earlier lacks it.
-pub(super) const ONE_WRITER: &str = "services/one-writer";
-
 pub(super) const TOKENS: &str = "tokens";
 pub(super) const CLIENT_TOKEN: &str = "token";
 pub(super) const OPERATOR_TOKEN: &str = "operator.token";
@@ -99,6 +96,8 @@ pub(super) const PATHS: &[(Kind, &[&str])] = &[
             "data/console/pruned-expiries",
             "data/console/removed",
             "data/console/segments",
+            // Stored directories have this marker, which nothing reads.
+            "services/one-writer",
         ],
     ),
     (
@@ -109,7 +108,6 @@ pub(super) const PATHS: &[(Kind, &[&str])] = &[
             CLIENT_TOKEN,
             GITIGNORE,
             LOG_KEY,
-            ONE_WRITER,
             POLICY,
             RECIPIENT,
             TENANT_KEY,
@@ -117,6 +115,7 @@ pub(super) const PATHS: &[(Kind, &[&str])] = &[
             "*.token",
             "*.toml",
             "services/*.token",
+            "data/gateway/kept-by-upgrade",
             "data/node/keys/log-*",
             "data/console/*.secret",
             "data/console/*.token",
@@ -157,6 +156,7 @@ pub(super) const PATHS: &[(Kind, &[&str])] = &[
             "data/console/findings",
             "data/console/invitations",
             "data/console/lock",
+            "data/console/sign-in-*",
             "data/console/retention-schedule.json",
         ],
     ),

@@ -27,7 +27,7 @@ use self::writing::{Mode, with_anchor};
 #[doc(hidden)]
 pub use self::{
     backup::backup_location,
-    fence::{choose, stops_for_successor},
+    fence::choose,
     keys::{create_recovery_key, has_recovery_key},
     on_demand::close_inherited_descriptors,
     paths::undeclared_paths,

@@ -361,7 +361,6 @@ fn install(files: &Files, damaged: Option<&Path>) -> anyhow::Result<()> {
     file::sync_parent(data)?;
 
     credentials::create_missing()?;
-    file::replace(Path::new(layout::ONE_WRITER), "")?;
     configs::write()
 }
 

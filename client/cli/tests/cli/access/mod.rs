@@ -31,6 +31,16 @@ fn setup(nodes: u64) -> Setup {
 async fn start(setup: Setup) -> (Cluster, Shell) {
     let cluster = setup.bootstrap().await.unwrap();
     let shell = Shell(cluster.root().to_owned());
+    for tenant in ["acme", "globex"] {
+        shell.run(&format!(
+            "keys generate --purpose tenant --tenant {tenant} --out {tenant}.key"
+        ));
+    }
+    let keyed = format!(
+        "tenant_key_file = 'acme.key'\n{}",
+        shell.read("client.toml")
+    );
+    fs::write(shell.0.join("client.toml"), keyed).unwrap();
     (cluster, shell)
 }
 

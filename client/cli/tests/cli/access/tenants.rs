@@ -15,7 +15,7 @@ const GLOBEX: &str = "globex/client.toml";
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_tenant_adds_nothing_but_can_erase_and_a_removed_one_keeps_only_what_is_held() {
     let (cluster, shell) = start(setup(1)).await;
-    shell.token("globex", "--tenant globex --rights read,write,entries");
+    keyless_token(&shell, "globex", "read,write,entries");
     fs::write(shell.0.join("four"), "cached four").unwrap();
     shell.run(&format!("set --param seed=1 {KEY} four --config {GLOBEX}"));
     let plain = shell.decide("plain", GLOBEX);
@@ -81,12 +81,12 @@ fn check_removal(cluster: &Cluster, shell: &Shell, held: u64) {
         "was removed",
     );
     shell.refused(
-        &format!("tenant create globex {ADMIN}"),
+        &format!("tenant create globex --tenant-key new.key {ADMIN}"),
         "cannot be used again",
     );
     eventually(|| !is_stored());
 
-    shell.token("counsel", "--tenant globex --rights read,write");
+    keyless_token(shell, "counsel", "read,write");
     let kept = shell.run(&format!(
         "record read {held} prompt --config counsel/client.toml"
     ));
@@ -116,6 +116,15 @@ fn check_removal(cluster: &Cluster, shell: &Shell, held: u64) {
         shell.admin("token list --tenant globex")["tokens"],
         serde_json::json!([])
     );
+}
+
+/// Creates a configuration that encrypts nothing, so that the test can find its bytes on disk.
+fn keyless_token(shell: &Shell, actor: &str, rights: &str) {
+    let flags = format!("--tenant globex --tenant-key globex.key --rights {rights}");
+    shell.token(actor, &flags);
+    let config = format!("{actor}/client.toml");
+    let keyless = shell.read(&config).replace("tenant_key_file", "#");
+    fs::write(shell.0.join(config), keyless).unwrap();
 }
 
 fn hold(shell: &Shell, action: &str, config: &str) {

@@ -9,11 +9,19 @@ use super::{ADMIN, Shell, is_on_disk, setup, start};
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_and_quotas_reach_every_node_and_come_back_from_the_ledger_alone() {
     let (mut cluster, shell) = start(setup(3)).await;
-    shell.admin("tenant create initech --quota 1GiB --tenant-key initech.key");
+    shell.admin("tenant create initech --quota 1GiB");
     let flags = "--tenant initech --tenant-key initech.key";
     shell.token("app", flags);
     let expiring = shell.token("old", flags);
     let revoked = shell.token("stolen", flags);
+
+    // The key is registered from the start, so the first writer cannot do without it.
+    let keyless = shell
+        .read("app/client.toml")
+        .replace("tenant_key_file", "#");
+    fs::write(shell.0.join("app/keyless.toml"), keyless).unwrap();
+    shell.refused(&shell.decision("loan-0", "app/keyless.toml"), "key");
+
     let seq = shell.decide("loan-1", "app/client.toml");
     for node in 1..=3 {
         let app = shell.at_node(&cluster, "app/client.toml", node);
@@ -105,7 +113,11 @@ async fn a_refused_command_grants_nothing_and_leaves_no_file() {
     shell.admin("tenant create initech --tenant-key initech.key");
     let before = shell.admin("token list --all");
     for (flags, expected) in [
-        ("--actor a --tenant acne", "does not exist"),
+        ("--actor a --tenant acne --rights entries", "does not exist"),
+        (
+            "--actor a --tenant initech",
+            "needs the key of tenant `initech`",
+        ),
         ("--actor a\tadmin", "printable ASCII"),
         ("--actor log", "reserved"),
         ("--actor a --rights read,fly", "unknown right"),
@@ -124,7 +136,8 @@ async fn a_refused_command_grants_nothing_and_leaves_no_file() {
         ("token create --actor a --out node-1", "cannot create"),
         ("token revoke 0123456789abcdef", "no token has the ID"),
         ("token revoke --actor nobody", "has no token"),
-        ("tenant create acme --tenant-key acme.key", "exists already"),
+        ("tenant create acme", "exists already"),
+        ("tenant create acme --tenant-key new.key", "exists already"),
         ("tenant create _cluster", "reserved"),
         ("tenant quota acne 1GiB", "does not exist"),
         (
@@ -147,7 +160,7 @@ async fn a_refused_command_grants_nothing_and_leaves_no_file() {
         "token create --actor a --config client.toml",
         "the right `admin`",
     );
-    assert!(!shell.0.join("acme.key").exists());
+    assert!(!shell.0.join("new.key").exists());
     assert_eq!(shell.admin("token list --all"), before);
     let mistyped = shell.candor(&format!("token list --tenant acne {ADMIN}"));
     assert!(String::from_utf8_lossy(&mistyped.stderr).contains("check the name"));

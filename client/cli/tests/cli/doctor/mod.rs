@@ -163,6 +163,9 @@ fn a_sound_installation_is_healthy_and_each_fault_is_named() {
         folder,
         "mkdir ../empty
         candor ops keys token --file tokens --tenant acme --actor brief --rights append --expires 3d --out brief.token
+        candor ops keys token --file tokens --tenant acme --actor console --rights audit,append --out old.token
+        echo '{\"bounds\": [{\"field\": \"amount\", \"max\": 5}, {\"field\": \"confidence\", \"min\": 0.5}]}' > mandate.json
+        candor mandate approve m/1 mandate.json --config client.toml
         sed 's/^group nodes 2/group nodes 1/' policy > weak.policy
         sed 's/\"policy\"/\"weak.policy\"/; /tenant_key_file/d' client.toml > weak.toml",
     );
@@ -173,10 +176,20 @@ fn a_sound_installation_is_healthy_and_each_fault_is_named() {
         "one machine could forge a receipt",
         "failed key-ring `.candor-dev/weak.toml` (tenant `acme`) lacks the registered keys",
         "failed services",
+        "warning tokens `console` (tenant `acme`) lacks the right `write`",
         "warning tokens the last token of `brief` (tenant `acme`) expires in",
     ];
     let flags = "--backup empty --anchors empty --client .candor-dev/weak.toml";
     expect(&format!("{flags} --url {closed}"), 1, &faults);
+
+    let unread = "stores `amount` as erasable, so the mandate of `m` cannot read it";
+    expect("", 4, &[unread]);
+    run(
+        folder,
+        "sed -i \"1i permanent_fields = ['amount']\" client.toml",
+    );
+    let (_, problems) = doctor(folder, USUAL);
+    assert!(!problems.contains("warning fields"), "{problems}");
 
     run(
         folder,

@@ -85,13 +85,12 @@ fn of_the_last_release() -> Deployment {
     deployment.write("operator/deployment.toml", &text);
     deployment.run("init --backup-to s3://backups/a");
     let gateway = "hosts/ai/gateway/gateway.toml";
-    let current = deployment.read(gateway);
-    let (start, rest) = current.split_once("# Prompts and answers in").unwrap();
-    let rest = &rest[rest.find("[tls]").unwrap()..rest.find("# Prompts").unwrap()];
-    let released = format!("{start}{rest}");
+    let released = deployment
+        .read(gateway)
+        .replace("version = 2", "number_records = true");
 
     let mut plan: serde_json::Value = serde_json::from_str(&deployment.read("plan.json")).unwrap();
-    for key in ["backup_mode", "has_rules_6", "has_settings_0_6"] {
+    for key in ["backup_mode", "has_rules_6", "version"] {
         plan.as_object_mut().unwrap().remove(key);
     }
     let written = &mut plan["written"];
@@ -117,6 +116,10 @@ fn a_directory_of_the_last_release_is_taken_over_with_its_edits() {
         gateway,
         &released.replace("[auth]", "[auth]\napi_callers = [\"officer\"]"),
     );
+    deployment.append(
+        gateway,
+        "[[routes]]\nname = 'own'\nupstream = 'https://a.example'\n",
+    );
     for node in ["n1", "n2", "n3"] {
         deployment.append(&format!("hosts/{node}/node/node.toml"), ARCHIVE);
     }
@@ -131,10 +134,11 @@ fn a_directory_of_the_last_release_is_taken_over_with_its_edits() {
     deployment.append("hosts/ai/console/candor-console.service", "# mine\n");
     let tokens = deployment
         .read("operator/tokens")
-        .replace("read,append,invalidate", "read,write");
+        .replace("gateway read,write", "gateway read,append");
     deployment.write("operator/tokens", &tokens);
 
-    let before = deployment.settings(gateway);
+    let mut before = deployment.settings(gateway);
+    before.remove("number_records");
     let text = deployment.run("init --replace ai=ai2 --replace n3=n4 --gateway ai3 n5");
     assert!(
         text.contains("candor-console.service` was your own or had your edits"),
@@ -147,14 +151,24 @@ fn a_directory_of_the_last_release_is_taken_over_with_its_edits() {
 
     let files = deployment.files();
     for host in ["ai2", "ai3"] {
+        let mut settings = deployment.settings(&format!("hosts/{host}/gateway/gateway.toml"));
+        assert_eq!(settings.remove("version"), Some(2.into()));
+
+        // The new file's defaults would store and share what the old one's did not.
         assert_eq!(
-            deployment.settings(&format!("hosts/{host}/gateway/gateway.toml")),
-            before
+            settings.remove("store_ingested_content"),
+            Some(false.into())
         );
+        assert_eq!(settings.remove("cache_sessions"), Some("separate".into()));
+        for route in settings["routes"].as_array_mut().unwrap() {
+            let route = route.as_table_mut().unwrap();
+            assert_eq!(route.remove("store_content"), Some(false.into()));
+        }
+        assert_eq!(settings, before);
     }
     assert_eq!(
         files["operator/tokens"]
-            .matches(" gateway read,write\n")
+            .matches(" gateway read,append\n")
             .count(),
         2
     );

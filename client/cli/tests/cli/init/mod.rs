@@ -131,14 +131,13 @@ fn each_process_gets_only_its_own_secrets_and_rights() {
         "acme officer read,write,audit",
         "ops prometheus metrics",
         "acme app gateway",
-        "acme gateway read,append,invalidate",
-        "acme console audit,append",
+        "acme gateway read,write",
+        "acme console audit,write",
         "_anchor anchor anchor,audit-all",
         "ops backup backup",
         "ops feed audit-all",
     ];
     assert_eq!(grants, expected);
-    assert!(files["hosts/ai/gateway/client.toml"].contains("permanent_fields = []"));
 
     let root = deployment.0.path().join("deployment");
     for name in files.keys().filter(|name| !name.ends_with("policy")) {

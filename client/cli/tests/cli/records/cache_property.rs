@@ -134,9 +134,7 @@ impl Trial {
             "keys generate --purpose tenant --tenant acme --out ring.key",
         );
         let keyless = fs::read_to_string(root.join("client.toml")).unwrap();
-        let settings = format!(
-            "tenant_key_file = \"ring.key\"\noutput_keys = true\nkeep_answers = true\n{keyless}"
-        );
+        let settings = format!("tenant_key_file = \"ring.key\"\n{keyless}");
         fs::write(root.join("ring.toml"), settings).unwrap();
 
         Self {

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use candor_ledger::entry::reserved;
-use candor_ledger::rules::RULES_V1;
+use candor_ledger::rules::{RULES_V1, RULES_V5};
 use candor_local::{Cluster, Setup};
 use candor_node::principal::Right;
 use serde_json::Value;
@@ -71,7 +71,7 @@ async fn results_are_listed_without_reading_the_ledger() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_evidence_of_an_older_value_says_what_it_can_prove() {
-    let cluster = cluster(single_node()).await;
+    let cluster = cluster(single_node().rules(RULES_V5)).await;
     let root = cluster.root();
     run(
         root,
@@ -83,11 +83,7 @@ async fn the_evidence_of_an_older_value_says_what_it_can_prove() {
     let fingerprint = set(root, "a", "loan-17");
 
     // An active value is renewed in the form that it has, and its bar holds in the other.
-    fs::write(
-        root.join("client.toml"),
-        format!("output_keys = true\n{keyed}"),
-    )
-    .unwrap();
+    run(root, "cluster upgrade");
     set(root, "a", "loan-17");
     run(root, &format!("cache revoke {fingerprint} --reason wrong"));
     let again = "set output --model-name m --model-version 1 --hardware-class c --prompt a";
@@ -95,7 +91,10 @@ async fn the_evidence_of_an_older_value_says_what_it_can_prove() {
 
     let evidence = format!("evidence {fingerprint} --out e.json");
     let exported = run(root, &format!("{evidence} --contents"));
-    assert_contains(&exported, &["version 1", "without `output_keys`", "PROVED"]);
+    assert_contains(
+        &exported,
+        &["version 1", "without a key of its own", "PROVED"],
+    );
     let exported = run(root, &format!("{evidence} --value --plain-text plain"));
     assert_contains(&exported, &["encrypted with your tenant key"]);
     assert_eq!(fs::read_to_string(root.join("plain")).unwrap(), "4");

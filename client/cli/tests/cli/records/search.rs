@@ -3,12 +3,15 @@
 use std::fs;
 use std::path::Path;
 
-use candor_client::{ChangeOptions, Client, NewRecord, Packer};
+use candor_client::{
+    ChangeOptions, Client, ClientBuilder, Config, Deduplicator, NewRecord, Packer, PrivacyPolicy,
+};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
 use candor_local::Setup;
 use candor_local::directories::list_files;
 use candor_node::principal::Right;
+use candor_records::privacy::intake_policy;
 use serde_json::{Value, json};
 
 use super::{assert_contains, cluster, run, run_failing};
@@ -79,7 +82,10 @@ async fn records_are_found_by_any_id_by_their_key_and_by_a_local_day() {
     let root = cluster.root();
     assert_eq!(cases(&find(root, "")["entries"]), "");
 
-    let client = Client::from_config(&root.join("client.toml")).unwrap();
+    let config = Config::read(&root.join("client.toml")).unwrap();
+    let policy = PrivacyPolicy::strict(&["event_id".to_owned()]);
+    let builder = ClientBuilder::from(config).privacy_policy(policy);
+    let client = builder.build().unwrap();
     let proxied = json!({
         "occurred": "2026-04-29T01:30:00Z", "response_id": "chatcmpl-7", "trace_id": "ab".repeat(16),
         "call_id": client.session_key("my session"),
@@ -237,4 +243,18 @@ async fn a_phrase_search_needs_the_right_states_its_gaps_and_stores_no_phrase() 
             file.display()
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_whose_custom_field_an_earlier_release_kept_permanent_is_known_again() {
+    let cluster = cluster().await;
+    let config = || Config::read(&cluster.root().join("client.toml")).unwrap();
+    let record = |branch: &str| call("a", json!({ "branch": branch }));
+    let earlier = ClientBuilder::from(config()).privacy_policy(intake_policy());
+    add(earlier.build().unwrap(), vec![record("b-7")]).await;
+
+    let client = ClientBuilder::from(config()).build().unwrap();
+    let mut known = Deduplicator::new(client);
+    let duplicates = known.find_duplicates(&[record("b-8"), record("b-7")]).await;
+    assert_eq!(duplicates.unwrap(), [false, true]);
 }

@@ -44,8 +44,6 @@ pub(in crate::web) struct Membership {
 struct Access {
     roles: BTreeSet<Role>,
     rights: Vec<&'static str>,
-    /// Whether the user has only these roles, as an invited person does.
-    is_limited: bool,
 }
 
 /// The recent tokens, by actor.
@@ -118,22 +116,15 @@ impl Access {
         let own = || mapping.groups.iter().filter(is_member);
         own().next()?;
 
-        // A limited group takes no right to erase that another group of the same user gives.
-        let unlimited = roles_of(own().filter(|group| !group.limited));
-        let is_limited = own().any(|group| group.limited) && right_for(&unlimited) != Some("write");
         let mut roles = roles_of(own());
-        if is_limited && own().any(|group| group.erases) {
+        if own().any(|group| group.erases) {
             roles.insert(Role::Erase);
         }
 
         let reads_contents = own().any(|group| group.contents);
         let mut rights = vec![if reads_contents { "audit" } else { "entries" }];
         rights.extend(right_for(&roles));
-        Some(Self {
-            roles,
-            rights,
-            is_limited,
-        })
+        Some(Self { roles, rights })
     }
 }
 
@@ -157,11 +148,9 @@ pub(in crate::web) async fn update_roles(
     let none = BTreeSet::new();
     let wanted = membership.map_or(&none, |membership| &membership.access.roles);
 
-    // The mark comes first and goes last, so that no right is wider in between.
-    let is_marked = roles.holds(actor, Role::Invited, NOW);
-    let is_limited = membership.map_or(is_marked, |membership| membership.access.is_limited);
+    // The mark comes first, so that no right is wider in between.
     let mut changes = Vec::new();
-    if is_limited && !is_marked {
+    if membership.is_some() && !roles.holds(actor, Role::Invited, NOW) {
         changes.push(RoleChange::grant(Role::Invited, actor));
     }
 
@@ -176,9 +165,6 @@ pub(in crate::web) async fn update_roles(
         .iter()
         .filter(|role| !roles.holds(actor, **role, NOW));
     changes.extend(missing.map(|role| RoleChange::grant(*role, actor)));
-    if is_marked && !is_limited {
-        changes.push(RoleChange::revoke(Role::Invited, actor));
-    }
 
     for change in &changes {
         console.change_role(change).await?;
@@ -231,32 +217,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_limited_group_erases_only_if_it_says_so_and_takes_nothing_from_an_earlier_group() {
-        let group = |name: &str, limited, erases| Group {
-            name: name.to_owned(),
-            roles: vec!["resolve".to_owned()],
-            contents: true,
-            limited,
-            erases,
-        };
-        let groups = vec![
-            group("earlier", false, false),
-            group("officers", true, true),
-            group("triage", true, false),
-        ];
-        let mapping = SignIn { groups };
+    fn a_group_of_any_release_erases_only_if_it_says_so_and_is_saved_as_limited()
+    -> anyhow::Result<()> {
+        let mapping: SignIn = toml::from_str(
+            "group = [
+                { name = 'earlier', roles = ['resolve'] },
+                { name = 'officers', roles = ['resolve'], erases = true },
+                { name = 'unlimited', roles = ['resolve'], limited = false },
+            ]",
+        )?;
 
-        for (names, is_limited, has_erase_role) in [
-            (&["triage"][..], true, false),
-            (&["officers", "triage"], true, true),
-            (&["earlier"], false, false),
-            (&["earlier", "triage"], false, false),
+        for (names, may_erase) in [
+            (&["earlier"][..], false),
+            (&["unlimited"], false),
+            (&["earlier", "officers"], true),
         ] {
             let names: Vec<_> = names.iter().copied().map(str::to_owned).collect();
-            let found = Access::of(&mapping, &names)
-                .map(|access| (access.is_limited, access.roles.contains(&Role::Erase)));
-            assert_eq!(found, Some((is_limited, has_erase_role)), "{names:?}");
+            let access = Access::of(&mapping, &names);
+            let found = access.map(|access| access.roles.contains(&Role::Erase));
+            assert_eq!(found, Some(may_erase), "{names:?}");
         }
+
+        let saved = serde_json::to_string(&mapping)?;
+        assert_eq!(saved.matches(r#""limited":true"#).count(), 3, "{saved}");
+        Ok(())
     }
 
     #[test]

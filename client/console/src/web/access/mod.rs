@@ -8,6 +8,7 @@ use axum::routing::{get, post};
 use super::Console;
 
 pub(super) mod administrator;
+pub(crate) mod link;
 pub(super) mod membership;
 pub(super) mod oidc;
 pub(super) mod session;

@@ -14,7 +14,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
 use candor_client::internal::{Followed, following};
-use candor_client::{Caller, Client, ClientBuilder, Config, Connection};
+use candor_client::{Caller, Client, Config};
 use candor_ledger::digest::sha256_parts;
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -36,10 +36,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 const CALLER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The active sessions, by the secret in their cookie.
+#[derive(Default)]
 pub(in crate::web) struct Sessions {
     open: Mutex<BTreeMap<String, Session>>,
-    /// The code of the `--link` URL.
-    link: Option<String>,
 }
 
 #[derive(Clone)]
@@ -89,8 +88,8 @@ pub(in crate::web) async fn sign_in_page(
     headers: HeaderMap,
     Query(params): Query<LinkParams>,
 ) -> Result<Response, PageError> {
-    let is_valid = console.sessions.link.is_some() && params.code == console.sessions.link;
-    if is_valid {
+    let link = console.links.get().zip(params.code.as_deref());
+    if link.is_some_and(|(links, code)| links.redeem(code)) {
         let adopted = console.link_client.lock().clone();
         let client = adopted.unwrap_or_else(|| console.replica.client.clone());
         let caller = caller(&client).await;
@@ -105,9 +104,16 @@ pub(in crate::web) async fn sign_in_page(
             .into_response());
     }
 
-    let error = params
-        .code
-        .map(|_| "This sign-in link is invalid or from an earlier run of the console.".to_owned());
+    // A browser's history leads its signed-in user back to the link.
+    if link.is_some() && console.sessions.holder(&headers).is_some() {
+        return Ok(Redirect::to("/").into_response());
+    }
+
+    let error = params.code.map(|_| {
+        "This sign-in link has been used, or has expired. On the console's machine, `candor ops \
+         console link` prints another."
+            .to_owned()
+    });
     let has_provider = console.provider.is_some();
     let page = SignInPage {
         error,
@@ -198,20 +204,10 @@ fn own_name(console: &Console) -> String {
 
 /// Creates a client with the user's token, and checks that it may read the replica's data.
 pub(in crate::web) async fn client(console: &Console, token: &str) -> anyhow::Result<Client> {
-    let config = &console.config;
-    let user_config = Config::read(config)?;
-    let user_config = Config {
-        token: Some(token.to_owned()),
-        checkpoint_file: None,
-        ..user_config
-    };
-    let builder = ClientBuilder::from(user_config)
-        .privacy_policy(candor_client::read_privacy_policy(config)?);
-    let builder = following(builder, config, Followed::Endpoints);
-    let client = match Connection::read(config)?.tls {
-        Some(files) => builder.tls(files).build()?,
-        None => builder.build()?,
-    };
+    let mut config = Config::read(&console.config)?;
+    config.token = Some(token.to_owned());
+    config.checkpoint_file = None;
+    let client = following(config, Followed::Endpoints).build()?;
 
     let tenant = client.tenant();
     // Another tenant's `audit-all` reads the entries too, but the console would lend it the key to
@@ -229,17 +225,6 @@ pub(in crate::web) async fn client(console: &Console, token: &str) -> anyhow::Re
 }
 
 impl Sessions {
-    pub(in crate::web) fn new(with_link: bool) -> Self {
-        Self {
-            open: Mutex::default(),
-            link: with_link.then(new_secret),
-        }
-    }
-
-    pub(in crate::web) fn link(&self) -> Option<&str> {
-        self.link.as_deref()
-    }
-
     /// Starts a session, and returns its cookies. `secure` is their last attribute.
     pub(in crate::web) fn open(
         &self,

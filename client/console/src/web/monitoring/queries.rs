@@ -310,7 +310,7 @@ fn empty_text(name: &str) -> &'static str {
             "No model calls in this time range. The gateway records them."
         }
         "not-cached" => {
-            "No record in this time range gives a reason. A gateway does with `cache_classifiers`."
+            "No record in this time range gives a reason. The gateway records one for each response that it could not cache."
         }
         "completeness" => {
             "No gateway or buffered SDK has numbered a record more than ten minutes ago."

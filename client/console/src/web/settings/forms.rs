@@ -7,8 +7,8 @@ use axum::extract::{Path, State};
 use axum::response::Redirect;
 use candor_client::Client;
 use candor_records::settings::{
-    Alerts, Duties, Exemption, Group, MessageFormat, Organisation, SectionValue, Settings, SignIn,
-    Webhook, parse,
+    Alerts, AlwaysLimited, Duties, Exemption, Group, MessageFormat, Organisation, SectionValue,
+    Settings, SignIn, Webhook, parse,
 };
 
 use crate::settings::{Change, from_files};
@@ -127,7 +127,7 @@ fn set_group(sign_in: &mut SignIn, form: &Fields) {
         name: form.get("name").to_owned(),
         roles: form.all("role").to_vec(),
         contents: form.has("contents"),
-        limited: form.has("limited"),
+        limited: AlwaysLimited,
         erases: form.has("erases"),
     };
     put_or_remove(&mut sign_in.groups, group, |group| group.name.clone(), form);

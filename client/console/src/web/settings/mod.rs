@@ -258,13 +258,7 @@ fn describe_roles(group: &Group) -> String {
     if roles.is_empty() {
         return "Only read".to_owned();
     }
-
-    let limit = if group.limited {
-        ", and nothing else"
-    } else {
-        ""
-    };
-    roles.join(", ") + limit
+    roles.join(", ")
 }
 
 /// Lists each role's name and description.

@@ -20,7 +20,6 @@ use super::{
 use crate::governance::{GOVERNED, Judge, Tally};
 use crate::replica::expired_cases::{ExpiredCases, ExpiredSums};
 use crate::reports::verdict::Verdict;
-use crate::retention::minimums::Minimums;
 use crate::retention::{DAY_MICROS, Rules, schedule};
 use crate::sql::{Tables, number};
 use crate::web::access::session::User;
@@ -362,7 +361,7 @@ fn check_retention_rules(
     }
 }
 
-/// Adds to the check of the rules that nothing was erased too early, and that no typo could do so.
+/// Adds to the check of the rules that nothing was erased too early.
 async fn check_minimums(console: &Console, (status, text): Check) -> anyhow::Result<Check> {
     let replica = &console.replica;
     let open = console
@@ -375,13 +374,7 @@ async fn check_minimums(console: &Console, (status, text): Check) -> anyhow::Res
             format!("{} See the findings. {text}", open.join(" ")),
         ));
     }
-    if status == Status::Failed || Minimums::load(replica, &console.folder).await?.is_guarded {
-        return Ok((status, text));
-    }
-
-    let advice = "One person can shorten a minimum at once. To prevent that, an administrator saves \
-                  `minimum_periods = true` in the settings' section `safeguards`.";
-    Ok((Status::Attention, format!("{advice} {text}")))
+    Ok((status, text))
 }
 
 /// Checks that the schedule is on, and that its last run succeeded.

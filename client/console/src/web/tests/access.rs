@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::browser::Browser;
 use crate::testing::{Ledger, assert_contains, with_ledger};
+use crate::web::link;
 
 const PAGES: &str = "/ /cases /case?id=a /case/evidence?id=a /case/page?id=a /findings /fairness \
     /finding?id=a /findings?answer=no \
@@ -56,22 +57,26 @@ fn nothing_is_served_without_a_session_and_a_session_ends_with_its_token() {
         for path in ["/sign-in", "/sign-in?code=", "/sign-in?code=0000"] {
             assert_eq!(stranger.get(path).await.header("set-cookie"), "");
         }
-        let link = format!(
-            "/sign-in?code={}",
-            stranger.console.sessions.link().unwrap()
-        );
-        let cookie =
-            async |browser: &Browser| browser.get(&link).await.header("set-cookie").to_owned();
-        assert!(
-            cookie(&stranger)
-                .await
-                .ends_with("HttpOnly; SameSite=Lax; Path=/")
-        );
-        assert!(
-            cookie(&stranger.with("x-forwarded-proto", "https"))
-                .await
-                .ends_with("; Secure")
-        );
+        let cookie = async |browser: &Browser, link: &[String]| {
+            let page = browser.get(link[0].strip_prefix("console").unwrap()).await;
+            page.header("set-cookie").to_owned()
+        };
+        let folder = &stranger.console.folder;
+        assert!(!link::is_served(folder));
+        let logged = stranger
+            .console
+            .take_links(&["console".to_owned()])
+            .unwrap();
+        assert!(link::is_served(folder));
+        let first = cookie(&stranger, &logged).await;
+        assert!(first.ends_with("HttpOnly; SameSite=Lax; Path=/"));
+        assert_eq!(cookie(&stranger, &logged).await, "", "a link works once");
+
+        let replaced = link::create(folder).unwrap();
+        let newest = link::create(folder).unwrap();
+        assert_eq!(cookie(&stranger, &replaced).await, "");
+        let over_tls = stranger.with("x-forwarded-proto", "https");
+        assert!(cookie(&over_tls, &newest).await.ends_with("; Secure"));
 
         let leaves = stranger.signed_in().await;
         let stays = stranger.signed_in().await;

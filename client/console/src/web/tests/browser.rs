@@ -40,7 +40,7 @@ impl Browser {
             outside,
         };
         Self {
-            console: Arc::new(Console::new(options, true).unwrap()),
+            console: Arc::new(Console::new(options).unwrap()),
             headers: vec![("host", "localhost:7490".to_owned())],
         }
     }

@@ -14,7 +14,8 @@ mod tool_calls;
 use axum::http::{HeaderMap, Method};
 use serde_json::{Value, json};
 
-use super::{Api, Expected, ParsedRequest, ParsedResponse};
+use super::response::Expected;
+use super::{Api, ParsedRequest, ParsedResponse};
 use crate::config::CacheMode;
 
 const CHAT: &str = "/v1/chat/completions";

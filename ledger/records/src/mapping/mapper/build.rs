@@ -16,7 +16,7 @@ use crate::mapping::path::{as_text, embedded_json};
 use crate::mapping::record::{MappedRecord, Source};
 use crate::mapping::vocabulary::{Vocabulary, is_time_of_decision};
 use crate::personal::is_personal_text;
-use crate::privacy::{Fields, PrivacyPolicy, Storage, unique_name};
+use crate::privacy::{Fields, Storage, intake_policy, unique_name};
 use crate::subject::is_totals_label;
 use crate::warnings::{NO_ZONE, about_erasable};
 use crate::{number, persons};
@@ -359,7 +359,7 @@ pub(super) fn is_context(value: &Value) -> bool {
 /// Tells of a field of the schema that the privacy policy will move out of the entry.
 fn prose_note(kind: &str, field: &str, value: &Value) -> Option<String> {
     let field_type = fields::type_of(kind, field)?;
-    let storage = PrivacyPolicy::default().storage(kind, field, value);
+    let storage = intake_policy().storage(kind, field, value);
     (storage == Storage::Erasable).then(|| about_erasable(field, field_type))
 }
 

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use candor_client::internal::CONFIG_VERSION;
 use candor_client::{Client, Recorded, Search};
 use candor_gateway::Settings;
 use candor_ledger::entry::{Body, Subject};
@@ -63,9 +64,9 @@ pub(super) async fn with_gateway<T>(
         "upstream": format!("http://{mock_address}/v1"),
         "cache": "deterministic",
         "cache_lookup_timeout_ms": CALL_TIMEOUT.as_millis(),
-        "store_content": true,
     });
-    let mut settings: Settings = serde_json::from_value(json!({ "routes": [route] }))?;
+    let mut settings: Settings =
+        serde_json::from_value(json!({ "version": CONFIG_VERSION, "routes": [route] }))?;
     settings.listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     settings.folder = folder.path("demo-gateway");
     settings.client = Some(folder.path(CONFIG_FILE));

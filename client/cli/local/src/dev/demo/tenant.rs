@@ -1,5 +1,6 @@
 //! The demo's own tenant, which keeps its records and its violation out of the user's figures.
 
+use candor_admin::files::ClientFile;
 use candor_client::{Client, ClientBuilder, Config, TenantKey};
 use candor_node::principal::Right;
 use candor_services::secrets::{fill_random, read_secret, write_secret};
@@ -35,19 +36,12 @@ pub(super) async fn connect(folder: &DevDirectory) -> anyhow::Result<Client> {
     }
 
     let endpoints = folder.client_settings(CALL_TIMEOUT)?.endpoints;
-    let settings = format!(
-        "endpoints = {endpoints:?}\n\
-         tenant = \"{TENANT}\"\n\
-         token_file = \"{APPLICATION}.token\"\n\
-         policy_file = \"policy\"\n\
-         tenant_key_file = \"{KEY_FILE}\"\n\
-         permanent_fields = []\n\
-         output_keys = true\n\
-         keep_person_ids = true\n\
-         timeout_ms = {}\n",
-        CALL_TIMEOUT.as_millis()
-    );
-    file::replace(&folder.path(CONFIG_FILE), settings)?;
+    let settings = ClientFile {
+        tenant_key_file: Some(KEY_FILE.into()),
+        timeout_ms: Some(CALL_TIMEOUT.as_millis().try_into()?),
+        ..ClientFile::new(endpoints, TENANT, format!("{APPLICATION}.token"))
+    };
+    file::replace(&folder.path(CONFIG_FILE), settings.to_text())?;
 
     let client = Client::from_config(&folder.path(CONFIG_FILE))?;
     provision::register_key(&client).await?;

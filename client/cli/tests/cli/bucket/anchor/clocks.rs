@@ -9,9 +9,9 @@ use candor_local::{Cluster, Setup};
 use candor_node::principal::Right;
 
 use super::authority::{Authority, LIBFAKETIME};
-use super::servers::{is_waived, wait_for_port, witness};
+use super::servers::{wait_for_port, witness};
 use super::{PATHS, expect};
-use crate::common::{free_ports, output_text};
+use crate::common::{free_ports, is_waived, output_text};
 
 const AHEAD: &str = "ledger time is ahead";
 

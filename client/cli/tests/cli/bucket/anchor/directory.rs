@@ -7,8 +7,8 @@ use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::head::Head;
 
 use super::authority::Authority;
-use super::servers::{is_waived, wait_for_port, witness};
-use crate::common::{KillOnDrop, candor, free_ports, log, output_text, shell};
+use super::servers::{wait_for_port, witness};
+use crate::common::{KillOnDrop, candor, free_ports, is_waived, log, output_text, shell};
 
 fn serve(root: &Path, port: u16) -> KillOnDrop {
     let mut serve = candor(root);

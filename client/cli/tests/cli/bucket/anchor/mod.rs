@@ -15,8 +15,8 @@ use candor_local::{Cluster, Setup};
 use candor_node::principal::Right;
 
 use self::authority::Authority;
-use self::servers::{Minio, is_waived, wait_for_port, witness};
-use crate::common::{KillOnDrop, candor, free_ports, log, output_text, shell};
+use self::servers::{Minio, wait_for_port, witness};
+use crate::common::{KillOnDrop, candor, free_ports, is_waived, log, output_text, shell};
 
 mod authority;
 mod clocks;

@@ -8,12 +8,6 @@ use std::time::{Duration, Instant};
 use crate::bucket::TIMEOUT;
 use crate::common::{KillOnDrop, log, output_text};
 
-/// Returns whether `CANDOR_CI_WAIVE` names a tool. `.ci/run` reports what was waived.
-pub(crate) fn is_waived(tool: &str) -> bool {
-    let waived = std::env::var("CANDOR_CI_WAIVE").unwrap_or_default();
-    waived.split(',').any(|name| name == tool)
-}
-
 pub(crate) fn wait_for_port(port: u16) {
     let deadline = Instant::now() + TIMEOUT;
     while TcpStream::connect(("127.0.0.1", port)).is_err() {

@@ -12,8 +12,8 @@ use candor_local::{Cluster, Hosts, Setup, WAIT_TIMEOUT};
 use candor_node::data::store::ENTRIES_PER_FILE;
 use candor_node::env::offline::read_entry_file;
 
-use super::anchor::servers::{Minio, is_waived};
-use crate::common::{candor, free_ports, output_text};
+use super::anchor::servers::Minio;
+use crate::common::{candor, free_ports, is_waived, output_text};
 
 mod backups;
 mod values;
