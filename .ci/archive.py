@@ -3,6 +3,7 @@
 It writes a ledger of synthetic decisions and lookups, of which 90% are eight months old, and
 compares a node that has archived those to MinIO with a copy that has not. It then kills a node at
 each step of compressing and archiving entries, and of indexing, compacting and archiving contents.
+The last release writes that ledger, because it can still leave files uncompressed and padded.
 It needs `minio`, `faketime`, `strace` and the Python package `boto3`.
 """
 
@@ -146,7 +147,8 @@ def look_up(count: int, env: dict[str, str] | None = None) -> None:
     candor("batch lookups.jsonl", 3, env)
 
 
-def write_ledger() -> None:
+def write_ledger(released: dict[str, str]) -> None:
+    earlier = released | EIGHT_MONTHS_AGO
     candor("keys generate --origin ledger.example/archive --out log.key")
     token = "keys token --file tokens --tenant {0} --actor {1} --rights {2} --out {1}.token"
     candor(token.format("ops", "operator", "operate,audit-all,backup"))
@@ -155,13 +157,13 @@ def write_ledger() -> None:
     Path("backup.toml").write_text(CLIENT.replace("service-a", "operator").replace("acme", "ops"))
     Path("plain").mkdir()
     Path("plain/plain").touch()
-    with running("plain", configure("plain"), EIGHT_MONTHS_AGO):
+    with running("plain", configure("plain"), earlier):
         wait_for(status, "the first start")
-        candor("cluster init --policy-out policy", env=EIGHT_MONTHS_AGO)
+        candor("cluster init --policy-out policy", env=earlier)
         for number in range(FILES):
-            import_decisions(range(number * 1_000, (number + 1) * 1_000), EIGHT_MONTHS_AGO)
-            look_up(FILE_ENTRIES - 1_000, EIGHT_MONTHS_AGO)
-    with node("plain"):
+            import_decisions(range(number * 1_000, (number + 1) * 1_000), earlier)
+            look_up(FILE_ENTRIES - 1_000, earlier)
+    with node("plain", env=released):
         look_up(12_000)
         candor("cluster settle")
 
@@ -281,9 +283,8 @@ def kill_at(name: str, calls: str, path: str | Path) -> bool:
 
 
 def kill_while_compressing() -> None:
-    """Opts a copy of the ledger in to compact files, and kills it one step further each time."""
+    """Upgrades a copy of the ledger, and kills it one step further in compressing each time."""
     shutil.copytree("plain", "small")
-    Path("small/compact").touch()
     configure("small")
     lines = entry_file("small", 0).resolve()
     steps: list[tuple[str, str | Path]] = [
@@ -304,15 +305,14 @@ def kill_while_compressing() -> None:
     print("ok: its ledger is proved")
 
 
-def kill_while_compacting() -> None:
-    """Opts a node with padded contents in, and kills it while it moves them to a new pack."""
+def kill_while_compacting(released: dict[str, str]) -> None:
+    """Upgrades a node with padded contents, and kills it while it moves them to a new pack."""
     shutil.copytree("plain", "padded")
     rows = ({"decision": f"p-{n}", "model": "m", "explanation": f"reason {n}"} for n in range(200))
     Path("padded.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
-    with node("padded"):
+    with node("padded", env=released):
         candor("record import padded.jsonl")
     before = size("padded/values")
-    Path("padded/compact").touch()
     packs = Path("padded/values/acme").resolve()
     for calls, number in [("pwrite64", 1), ("fdatasync", 1), ("unlink,unlinkat", 0)]:
         check(kill_at("padded", calls, packs / f"{number:08}.pack"), f"killed at {calls} of a pack")
@@ -325,7 +325,7 @@ def kill_while_compacting() -> None:
 
 def kill_at_each_step(objects: list[str]) -> None:
     """Restarts one node repeatedly, and kills it one step further each time."""
-    shutil.copytree("plain", "killed")
+    shutil.copytree("small", "killed")
     shelf, ledger = Path("shelf").resolve(), Path("killed/ledger").resolve()
     shelf.mkdir()
     index = [ledger / "archived" / name.replace("jsonl.gz", "index.tmp") for name in objects]
@@ -340,25 +340,23 @@ def kill_at_each_step(objects: list[str]) -> None:
         ("fsync,fdatasync", index[0]),
         ("rename,renameat,renameat2", index[0]),
         ("fsync,fdatasync", ledger / "archived"),
-        ("unlink,unlinkat", entries[0].with_suffix(".offsets")),
-        # The index exists now, so the next start does the rest, in another order.
+        ("unlink,unlinkat", f"{entries[0]}.gz"),
+        # The index exists now, so the next start does the rest.
         ("rename,renameat,renameat2", f"{entries[0]}.tmp"),
-        ("unlink,unlinkat", entries[0].with_suffix(".offsets")),
-        ("unlink,unlinkat", entries[1].with_suffix(".offsets")),
-        ("unlink,unlinkat", entries[1]),
+        ("unlink,unlinkat", f"{entries[1]}.gz"),
     ]
     configure("killed", str(shelf))
     for calls, path in steps:
         was_killed = kill_at("killed", calls, path)
         for number, name in enumerate(objects):
             is_archived = index[number].with_suffix("").exists()
-            stored = (shelf / name if is_archived else entries[number]).read_bytes()
-            stored = gzip.decompress(stored) if is_archived else stored
+            file = shelf / name if is_archived else Path(f"{entries[number]}.gz")
+            stored = gzip.decompress(file.read_bytes())
             was_killed &= stored == entry_file("plain", number).read_bytes()
         check(was_killed, f"nothing is lost by kill -9 at {calls} of {Path(path).name}")
     with node("killed", str(shelf)):
         wait_until_archived()
-        check(not entries[1].exists() and not alarms(), "the node finishes the work")
+        check(not Path(f"{entries[1]}.gz").exists() and not alarms(), "the node finishes the work")
     candor(f"audit ledger killed --trust policy --archive {shelf}")
     print("ok: its ledger is proved")
 
@@ -438,7 +436,10 @@ def locked_bucket() -> Any:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("programs", type=Path, help="the directory with `candor`")
-    programs = parser.parse_args().programs.resolve()
+    parser.add_argument("released", type=Path, help="the same of the last release")
+    arguments = parser.parse_args()
+    programs = arguments.programs.resolve()
+    released = {"PATH": f"{arguments.released.resolve()}:{os.environ['PATH']}"}
     for name in [name for name in os.environ if name.startswith("AWS_")]:
         del os.environ[name]
     os.environ.update(
@@ -458,16 +459,16 @@ def main() -> None:
     )
     minio = ["minio", "server", "minio", "--certs-dir", "certs", "--address", "127.0.0.1:7409"]
     with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder), running("minio", minio):
-        write_ledger()
+        write_ledger(released)
         s3 = locked_bucket()
         compare_with_and_without()
         keys = [it["Key"] for it in s3.list_objects_v2(Bucket="archive")["Contents"]]
         change_an_object(s3, keys[1])
         add_a_node()
+        kill_while_compressing()
         kill_at_each_step([Path(key).name for key in keys])
         kill_while_contents_move()
-        kill_while_compressing()
-        kill_while_compacting()
+        kill_while_compacting(released)
 
 
 if __name__ == "__main__":

@@ -12,7 +12,9 @@ from collections.abc import Iterator
 from .compare import unexcused
 from .excuses import load_excuses
 
-FAILURE = re.compile(r"^--- failure (\w+):.*?^Failed in:\n((?:  [^\n]+\n)+)", re.MULTILINE | re.DOTALL)
+FAILURE = re.compile(
+    r"^--- failure (\w+):.*?^Failed in:\n((?:  [^\n]+\n)+)", re.MULTILINE | re.DOTALL
+)
 LOCATION = re.compile(r",? (previously )?in (file )?\S+:\d+$")
 
 

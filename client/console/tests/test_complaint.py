@@ -148,7 +148,6 @@ class Complaint(BrowserTest):
             "# [[mcp]]": "[[mcp]]",
             '# name = "crm"': 'name = "shop"',
             '# upstream = "https://crm.example.com': f'upstream = "http://127.0.0.1:{self.mcp_port}',
-            "# store_content = true": "store_content = true",
         }.items():
             self.assertIn(generated, config)
             config = config.replace(generated, own)

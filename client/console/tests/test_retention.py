@@ -11,7 +11,16 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import candor
-from support import CANDOR, CONSOLE, free_port, run, stdout_of, wait_for, wait_until
+from support import (
+    CANDOR,
+    CONSOLE,
+    free_port,
+    run,
+    stdout_of,
+    use_directories,
+    wait_for,
+    wait_until,
+)
 
 DAY_S = 86_400
 FIRST = " ".join(f"word{number}" for number in range(200))
@@ -127,6 +136,7 @@ class Safeguard(unittest.TestCase):
     def test_the_first_change_of_rules_that_an_earlier_release_saved_takes_a_week(self):
         folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
         ledger = folder / "ledger"
+        use_directories(self)
         self.enterContext(candor.open(ledger))
 
         def as_administrator(*command):
@@ -136,10 +146,12 @@ class Safeguard(unittest.TestCase):
         loan = ["--field", "model=m", "--field", "category=loan"]
         as_administrator("record", "add", "loan-1", *loan, "--content", f"prompt={folder}/prompt")
 
-        rules = json.dumps({"rule": [{"name": "loans", "days": 1827, "category": "loan"}]})
-        fields = ["section=retention", "revision=1", f"value={rules}"]
-        flags = [word for field in fields for word in ("--field", field)]
-        as_administrator("record", "add", "candor.settings", "--kind", "candor.setting", *flags)
+        # The command would add the safeguard, so the rules are written as a plain record.
+        rules = {"rule": [{"name": "loans", "days": 1827, "category": "loan"}]}
+        setting = {"section": "retention", "revision": 1, "value": rules}
+        config = ledger / "administrator.toml"
+        with candor.Client(config=config, permanent_fields=list(setting)) as client:
+            client.add("candor.settings", setting, kind="candor.setting")
 
         shown = as_administrator("settings", "show")
         self.assertIn("days = 1827", shown)

@@ -133,7 +133,7 @@ class Roles(TenantTest):
         fields = [f"--field={name}={value}" for name, value in step.items()]
         config = Path(self.service[1]).read_text()
         permanent = f"permanent_fields = {json.dumps(list(step))}"
-        config = self.write("steps.toml", re.sub("(?m)^permanent_fields = .*", permanent, config))
+        config = self.write("steps.toml", f"{permanent}\n{config}")
         run(CANDOR, "record", "add", "wild-1", "--kind=finding_step", *fields, "--config", config)
         self.await_text(page, "This does not count")
         self.assertIn("Violation Open", text(self.get(page)))

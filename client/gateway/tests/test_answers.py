@@ -200,7 +200,9 @@ class Owners(Served):
         return (self.ledger.folder / "p.html").read_text(), done.stderr
 
     def test_a_call_without_a_copy_is_waited_for_and_named(self):
-        client = self.enterContext(candor.Client(config=self.ledger.earlier_config))
+        config = self.ledger.folder / "ledger/no-copies.toml"
+        config.write_text("keep_answers = false\n" + config.with_name("client.toml").read_text())
+        client = self.enterContext(candor.Client(config=config))
         shared = self.decide(client, "quote-1", "hail", "deny-hail")
         self.decide(client, "claim-2", "hail", "never asked")
         alone = self.decide(client, "quote-3", "flood", "deny-flood")

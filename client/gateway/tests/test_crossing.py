@@ -83,10 +83,12 @@ class Ledger:
         self.client = candor.open(self.folder / "ledger")
         self.token = (self.folder / "ledger/token").read_text().strip()
 
-        # A writer that was configured before reviews joined their chats, and calls kept answers.
-        settings = (self.folder / "ledger/client.toml").read_text()
-        self.earlier_config = self.folder / "ledger/earlier.toml"
-        self.earlier_config.write_text(re.sub("(join_chats|keep_answers) = true", "", settings))
+        # This writer cannot look up a chat, so its reviews stay under the ID that it gives.
+        out = self.folder / f"blind-{uuid.uuid4().hex}"
+        holder = ["--tenant=default", "--actor=blind", "--rights=append"]
+        files = ["--config=ledger/operator.toml", "--tenant-key=ledger/tenant.key", f"--out={out}"]
+        self.run("token", "create", *holder, *files)
+        self.blind_config = out / "client.toml"
 
     def stop(self):
         self.http.close()
@@ -349,7 +351,7 @@ class Customer:
     def stray_review(self, subject):
         (self.ledger.folder / "note.txt").write_text(self.say(self.stray_words))
         fields = ["--field=reviewer=u-6", "--field=action=confirm", "--content=note=note.txt"]
-        config = ["--config", str(self.ledger.earlier_config)]
+        config = ["--config", str(self.ledger.blind_config)]
         self.ledger.run("record", "add", subject, "--kind=review", *fields, *config)
         self.stray_ids.add(subject)
 
@@ -772,7 +774,7 @@ class Strays(WithModel):
         ledger.run("role", "grant", "approve", "administrator")
         ledger.run("model", "approve", "m/m-1", "mandate.json")
 
-        # One stop comes before its call, one from a writer without the setting, and one is obeyed.
+        # One stop comes before its call, one from a writer that cannot search, and one is obeyed.
         early, unset, obeyed = [Customer(seed, ledger, is_named=False) for seed in range(3)]
         early.id = "chat-17"
         ledger.client.add(early.id, {"reviewer": "u-4", "action": "stop"}, kind="review")
@@ -784,7 +786,7 @@ class Strays(WithModel):
                 "--field=reviewer=u-4",
                 "--field=action=stop",
                 "--config",
-                ledger.earlier_config,
+                ledger.blind_config,
             ]
             ledger.run("record", "add", customer.id, "--kind=review", *fields)
         chats = [self.chat_of(customer) for customer in [early, unset, obeyed]]

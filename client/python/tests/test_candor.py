@@ -89,7 +89,7 @@ class Cache(unittest.TestCase):
             self.client.set_attested(key, {"a": 1}, ttl=60)  # type: ignore[arg-type]
         with self.assertRaises(candor.ConfigError):
             candor.Client(config="nowhere.toml")
-        with self.assertRaisesRegex(candor.FieldError, "htps"):
+        with self.assertRaisesRegex(candor.ConfigError, "htps"):
             candor.Client("htps://127.0.0.1:1")
 
     def test_a_blocking_call_releases_the_gil(self) -> None:

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from pathlib import Path
 from typing import Any, TypeVar, cast
 
-from candor._arguments import Arguments
 from candor._aliases import keyword_alias
+from candor._arguments import Arguments
 from candor._cache import AsyncCache, Cache, to_target
 from candor._candor import AuditTrail, Draft, Recorded, SearchPage
 from candor._columns import is_column, to_column

@@ -46,7 +46,7 @@ impl Handover {
         }
 
         let journal = gateway::read_file(root)?.folder;
-        if journal.exists() {
+        if Journal::exists(&journal) {
             let backlog = Journal::read_backlog(&journal)?;
             ensure!(
                 backlog.waiting == 0 && backlog.open.is_empty(),
