@@ -22,7 +22,7 @@ VOLATILE_KEY = re.compile(
     r"|candor_read|(latency|ttft|first_chunk|duration|floor)_ms"
 )
 # A cause is a position if it is a number. Other causes are compared.
-CAUSE = re.compile(r"(?<=\.cause = )\d+$")
+CAUSE = re.compile(r"(?<=\.cause = )\d+$|(?<=part-of-entry-)\d+")
 # In printed JSON, these keys hold text for people.
 WORDING_KEY = re.compile(r"message|detail|title|hint|warnings")
 TIME = re.compile(r"(?P<date>\d{4}-\d\d-\d\d)([T ][\d:.]+Z?)?")

@@ -158,7 +158,11 @@ impl Config {
                 ));
             }
             (Some(token), None) => Some(Input::value(token)),
-            (None, Some(name)) => Some(Input::File(name)),
+            (None, Some(name)) => {
+                // Unlike that of a variable, this path may be shown in an error.
+                drop(Zeroizing::new(read_text(&name)?));
+                Some(Input::File(name))
+            }
             (None, None) => given::token_variable()?,
         };
 
@@ -275,7 +279,7 @@ fn resolve_path(file: &Path, name: &Path) -> PathBuf {
 /// # Errors
 /// [`ConfigError::NotFound`] if neither of the first two is set and the last does not exist. A path
 /// from the first two is not checked here. Without a given path, it also fails if the environment
-/// has an address or a trust policy, which a file must not replace.
+/// describes a client, which a file must not replace.
 pub fn find_config(given: Option<&Path>) -> Result<PathBuf, ConfigError> {
     if given.is_none() && given::is_described_by_variables() {
         return Err(given::file_needed());

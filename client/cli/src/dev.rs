@@ -67,8 +67,8 @@ pub(crate) struct Arguments {
     /// otherwise none.
     #[arg(long, value_enum, value_name = "MODE", requires = "gateway")]
     cache: Option<Cache>,
-    /// Whether the gateway stores requests and responses, as encrypted, erasable contents. Default:
-    /// true.
+    /// The gateway stores requests and responses as encrypted, erasable contents, unless you pass
+    /// `--store-content=false`.
     #[arg(long, alias = "keep-contents", requires = "gateway", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     store_content: Option<bool>,
     /// Also run `candor-console`, the web interface for browsing records and running SQL queries.

@@ -36,8 +36,9 @@ pub(crate) struct Arguments {
     /// Which calls may be served from the cache.
     #[arg(long, value_enum, default_value_t = Cache::Off, requires = "upstream", value_name = "MODE")]
     cache: Cache,
-    /// Whether every route stores requests and responses, as encrypted, erasable contents. `false`
-    /// also covers MCP servers and telemetry. Default: as configured, or else true.
+    /// Whether every route stores requests and responses, as encrypted, erasable contents.
+    /// `--store-content=false` also covers MCP servers and telemetry. Default: as configured, or
+    /// else true.
     #[arg(long, alias = "keep-contents", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     store_content: Option<bool>,
     /// Address and port to listen on. Any address but loopback needs `[tls]` and `[auth]` in --config.
@@ -96,6 +97,8 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
     let config = read_settings(&args)?;
     // The gateway reports a missing configuration itself.
     if let Ok(file) = candor_client::find_config(config.client.as_deref()) {
+        // This refuses where two ledgers may be meant.
+        candor_client::owner::find_config(config.client.as_deref())?;
         crate::common::local_ledger::open_beside(&file)?;
     }
 

@@ -34,8 +34,8 @@ pub(crate) struct Arguments {
     /// A person whom the calls concern, so that `candor erase --person` finds them. Repeatable.
     #[arg(long = "person", value_name = "NAME")]
     persons: Vec<String>,
-    /// Whether to store arguments and results as encrypted, erasable contents. Digests are recorded
-    /// either way. Default: true.
+    /// Arguments and results are stored as encrypted, erasable contents, unless you pass
+    /// `--store-content=false`. Digests are recorded either way.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     store_content: Option<bool>,
     /// While the ledger is unavailable, forward calls and record them later instead of refusing them.

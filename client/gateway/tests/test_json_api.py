@@ -43,9 +43,7 @@ class JsonApi(unittest.TestCase):
         endpoints = tomllib.loads(Path(os.environ["CANDOR_CONFIG"]).read_text())["endpoints"]
         for node in range(len(endpoints)):
             wait_for(lambda node=node: cls.node_knows_tokens(node), lambda: "no token was loaded")
-        cls.gateway = Gateway(
-            "number_records = true\n" + auth + route("main", cls.upstream.url + "/v1")
-        )
+        cls.gateway = Gateway(auth + route("main", cls.upstream.url + "/v1"))
         cls.root = cls.gateway.url.removesuffix("/v1")
 
     @classmethod

@@ -108,6 +108,13 @@ impl ConfigFile {
         })
     }
 
+    /// Returns whether a file shows that it was written for an earlier release.
+    pub fn has_retired_keys(path: &Path) -> bool {
+        let parse = |text: String| versions::parse::<Self>(FileKind::Client, &text).ok();
+        let parsed = read_text(path).ok().and_then(parse);
+        parsed.is_some_and(|parsed| parsed.has_retired_keys)
+    }
+
     /// Parses the text of a file.
     pub fn parse(text: &str) -> Result<Self, toml::de::Error> {
         Ok(versions::parse(FileKind::Client, text)?.settings)

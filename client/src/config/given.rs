@@ -93,9 +93,17 @@ pub enum Input {
 
 /// Returns whether the environment describes a client, in place of a file.
 pub fn is_described_by_variables() -> bool {
-    [ADDRESS_VARIABLE, POLICY_VARIABLE, POLICY_FILE_VARIABLE]
-        .iter()
-        .any(|name| variable(name).is_some())
+    let is_any_set = |names: &[&str]| names.iter().any(|name| variable(name).is_some());
+    // These can complete a file that is named. A ledger that is only found has its own.
+    let parts = [
+        PERMANENT_FIELDS_VARIABLE,
+        TENANT_KEY_FILE_VARIABLE,
+        TENANT_KEY_VARIABLE,
+        TENANT_VARIABLE,
+        TOKEN_FILE_VARIABLE,
+    ];
+    is_any_set(&[ADDRESS_VARIABLE, POLICY_VARIABLE, POLICY_FILE_VARIABLE])
+        || (is_any_set(&parts) && !is_any_set(&[CONFIG_VARIABLE]))
 }
 
 /// Reads the certificate paths for `https` endpoints from environment variables. Returns `None` if
@@ -114,12 +122,13 @@ pub fn tls_from_environment() -> Result<Option<TlsFiles>, TlsError> {
 
 /// Returns why a program that needs a file must not look for one: it might be another ledger's.
 pub(super) fn file_needed() -> ConfigError {
-    let problem = if variable(CONFIG_VARIABLE).is_some() {
-        format!("or a trust policy is set beside `{CONFIG_VARIABLE}`: unset one of them")
-    } else {
-        "or a trust policy is set, but this needs a configuration file: pass `--config`".to_owned()
-    };
-    ConfigError::setting(ADDRESS_VARIABLE, problem)
+    if variable(CONFIG_VARIABLE).is_some() {
+        let problem =
+            format!("or a trust policy is set beside `{CONFIG_VARIABLE}`: unset one of them");
+        return ConfigError::setting(ADDRESS_VARIABLE, problem);
+    }
+    let problem = "is needed: the environment describes a client, but this needs a file";
+    ConfigError::setting("--config", problem.to_owned())
 }
 
 impl Given {
@@ -284,14 +293,14 @@ impl Input {
         let text = match self {
             Self::Value(value) => text::read(value.as_bytes())
                 .map_err(|error| ConfigError::setting(setting, format!("is invalid: {error}"))),
-            Self::File(path) => read_text(path),
+            Self::File(path) => read_text(existing(path, setting)?),
         };
         text.map(Zeroizing::new)
     }
 
     pub(crate) fn read_tenant_key(&self) -> Result<Arc<TenantKey>, ConfigError> {
         let ring = match self {
-            Self::File(path) => read_key_ring(path, None)?,
+            Self::File(path) => read_key_ring(existing(path, "tenant_key")?, None)?,
             Self::Value(_) => {
                 KeyRing::parse_secret_text(&self.read("tenant_key")?).map_err(|error| {
                     ConfigError::setting("tenant_key", format!("is invalid: {error}"))
@@ -317,6 +326,17 @@ impl Input {
             }
             (Some(text), None) => Ok(Some(Self::value(text))),
             (None, path) => Ok(path.map(|path| Self::File(Path::new(&path).to_owned()))),
+        }
+    }
+}
+
+/// Refuses a path without showing it, because it may be a secret in the wrong place.
+fn existing<'a>(path: &'a Path, setting: &'static str) -> Result<&'a Path, ConfigError> {
+    match path.metadata() {
+        Ok(_) => Ok(path),
+        Err(error) => {
+            let problem = format!("is given as the path of a file, which cannot be read: {error}");
+            Err(ConfigError::setting(setting, problem))
         }
     }
 }

@@ -456,7 +456,9 @@ fn ensure_tls(uris: &[String], env: Environment) -> Result<Environment, ConfigEr
         Some(files) => Ok(env.with_tls(files)?),
         None => Err(ConfigError::setting(
             "endpoints",
-            format!("includes `{uri}`, which needs a CA certificate: set `ca_file` (`--ca`)"),
+            format!(
+                "includes `{uri}`, which needs a CA certificate: set `ca_file` (`--ca`, $CANDOR_CA_FILE)"
+            ),
         )),
     }
 }

@@ -54,7 +54,7 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Tenant key to copy into the directory. The rights `read`, `append`, `write` and `audit` need
-    /// one. Default: the configuration's, if the tenant is the same.
+    /// one. Default: that of the tenant's configuration in this deployment or ledger's directory.
     #[arg(long, value_name = "FILE", requires = "out")]
     tenant_key: Option<PathBuf>,
     #[command(flatten)]

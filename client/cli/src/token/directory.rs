@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use candor_admin::files::ClientFile;
-use candor_client::{Caller, Connection, KeyRing};
+use candor_client::{Caller, Connection, KeyRing, LedgerDirectory};
 use candor_storage::file;
 use zeroize::Zeroizing;
 
@@ -63,24 +63,30 @@ impl ClientDirectory {
             directory.settings.ca_file = Some(CA.into());
         }
 
-        let is_same_tenant = holder.tenant == config.tenant;
-        if is_same_tenant {
-            directory.settings.permanent_fields = source.permanent_fields;
-            directory.settings.erasable_fields = source.erasable_fields;
+        let own = tenant_config(&source_path, &holder.tenant);
+        if let Some((_, own)) = &own {
+            let settings = &mut directory.settings;
+            settings.permanent_fields.clone_from(&own.permanent_fields);
+            settings.erasable_fields.clone_from(&own.erasable_fields);
+            settings.keep_answers = own.keep_answers;
+            settings.keep_person_ids = own.keep_person_ids;
         }
 
         // Names that start with `_` are those of the ledger's own tenants, which have no key.
         let needs_key =
             KEYED_RIGHTS.iter().any(|right| holder.may(right)) && !holder.tenant.starts_with('_');
-        let own_key = Connection::read(&source_path)?.tenant_key_file;
-        match (key, own_key) {
+        let own_key = match &own {
+            Some((path, _)) => Connection::read(path)?.tenant_key_file,
+            None => None,
+        };
+        match (key, own_key.zip(own)) {
             (Some(key), _) => directory.add_plain_key(key, &holder.tenant)?,
-            (None, Some(key)) if is_same_tenant && needs_key => {
+            (None, Some((key, (_, own)))) if needs_key => {
                 // A wrapped key stays wrapped.
                 directory.add_key(&read(&key)?)?;
-                directory.settings.tenant_key_unwrap_command = source.tenant_key_unwrap_command;
+                directory.settings.tenant_key_unwrap_command = own.tenant_key_unwrap_command;
                 directory.settings.tenant_key_command_timeout_ms =
-                    source.tenant_key_command_timeout_ms;
+                    own.tenant_key_command_timeout_ms;
             }
             _ if needs_key => bail!(
                 "the configuration needs the key of tenant `{0}`: pass it as --tenant-key. `candor \
@@ -131,6 +137,25 @@ impl ClientDirectory {
         file::create_secret(&path, bytes)
             .with_context(|| format!("cannot create `{}`", path.display()))
     }
+}
+
+/// Returns the installation's own configuration of a tenant. That is the given one, or the one that
+/// a ledger's directory or a deployment has for the tenant beside its operator's.
+fn tenant_config(given: &Path, tenant: &str) -> Option<(PathBuf, ClientFile)> {
+    let folder = file::parent(given);
+    let mut paths = vec![given.to_owned()];
+    if LedgerDirectory::exists(folder) {
+        paths.push(folder.join("client.toml"));
+    }
+    if folder.join("../plan.json").exists() {
+        paths.push(folder.join("../tenant/client.toml"));
+        paths.push(folder.join(format!("../tenants/{tenant}/client.toml")));
+    }
+
+    paths.into_iter().find_map(|path| {
+        let settings = ClientFile::read(&path).ok()?;
+        (settings.tenant == tenant).then_some((path, settings))
+    })
 }
 
 impl Drop for ClientDirectory {

@@ -65,6 +65,7 @@ fn every_way_of_setting_up_has_the_defaults_of_an_absent_key_and_spells_none_out
     for line in [
         "ops tenant create globex --config ledger",
         "token create --tenant globex --actor app --tenant-key globex.key --out app --config ledger/operator.toml",
+        "token create --tenant default --actor own --out own --config ledger/operator.toml",
         "ops init --folder systemd --origin a.example/a --tenant acme --services ai n1 n2 n3",
         "ops init --folder compose --platform compose --origin a.example/a --tenant acme --gateway gateway n1 n2 n3",
     ] {
@@ -78,6 +79,7 @@ fn every_way_of_setting_up_has_the_defaults_of_an_absent_key_and_spells_none_out
         "ledger/.gateway-client.toml",
         "ledger/administrator.toml",
         "ledger/client.toml",
+        "own/client.toml",
         "systemd/hosts/ai/console/client.toml",
         "systemd/hosts/ai/gateway/client.toml",
         "systemd/tenant/client.toml",
@@ -209,7 +211,7 @@ fn render_chart(folder: &Path, repository: &Path) {
             .take_while(|line| line.trim().is_empty() || line.starts_with("    "));
         fs::write(
             folder.join("chart").join(name),
-            Vec::from_iter(block).join("\n"),
+            block.collect::<Vec<_>>().join("\n"),
         )
         .unwrap();
     }

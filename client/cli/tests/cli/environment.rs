@@ -43,7 +43,7 @@ async fn a_client_needs_only_an_address_a_token_a_policy_and_a_key_as_values_or_
             .trim_end()
             .to_owned()
     };
-    let (token, policy, key) = (text("service-a.token"), text("policy"), text("key"));
+    let [token, policy, key] = ["service-a.token", "policy", "key"].map(text);
 
     let values = [
         ("CANDOR_ADDRESS", address.as_str()),
@@ -86,18 +86,36 @@ async fn a_client_needs_only_an_address_a_token_a_policy_and_a_key_as_values_or_
         assert_eq!(is_permanent, [false, true]);
     }
 
+    check_refusals(root, &values);
+}
+
+/// `values` are the address, the token, the policy and the key.
+fn check_refusals(root: &Path, values: &[(&str, &str); 4]) {
+    let [_, (_, token), _, (_, key)] = *values;
     let with = |variable| [values.as_slice(), &[variable]].concat();
+    let instead = |place: usize, variable| {
+        let mut variables = values.to_vec();
+        variables[place] = variable;
+        variables
+    };
     for (variables, expected) in [
         (values[..3].to_vec(), "CANDOR_TENANT_KEY"),
         (values[..2].to_vec(), "CANDOR_POLICY"),
         (values[1..].to_vec(), "CANDOR_ADDRESS"),
+        // A ledger that is only found must not take the place of the missing address.
+        (vec![values[3]], "CANDOR_ADDRESS"),
+        (instead(1, ("CANDOR_TOKEN_FILE", token)), "path of a file"),
+        (
+            instead(3, ("CANDOR_TENANT_KEY_FILE", key)),
+            "path of a file",
+        ),
         (with(("CANDOR_CONFIG", "client.toml")), "unset one"),
         (with(("CANDOR_POLICY_FILE", "policy")), "mutually exclusive"),
     ] {
         let error = run(root, ADD, &variables).unwrap_err();
         assert!(error.contains(expected), "{error}");
         assert!(
-            !error.contains(&token) && !error.contains("secret "),
+            !error.contains(token) && !error.contains("secret "),
             "{error}"
         );
     }
@@ -124,13 +142,15 @@ async fn a_command_does_not_choose_between_a_stopped_development_cluster_and_a_d
         error.contains("./ledger") && error.contains(".candor-dev"),
         "{error}"
     );
+    let gateway = "gateway --listen 127.0.0.1:0 --upstream http://127.0.0.1:9";
+    assert_eq!(run(folder, gateway, &[]), Err(error));
     run(folder, &format!("{ADD} --config ledger"), &[]).unwrap();
 
     // Neither takes the place of an address.
     let address = [("CANDOR_ADDRESS", "candor://127.0.0.1:9")];
     for (line, expected) in [
         (ADD, "CANDOR_POLICY"),
-        ("ops keys tenant rotate", "CANDOR_ADDRESS"),
+        ("ops keys tenant rotate", "needs a file"),
     ] {
         let error = run(folder, line, &address).unwrap_err();
         assert!(error.contains(expected), "{error}");

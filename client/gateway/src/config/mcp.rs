@@ -34,7 +34,8 @@ pub struct McpSettings {
 }
 
 impl McpSettings {
-    pub(crate) fn stores_content(&self) -> bool {
+    /// Returns whether arguments and results are stored.
+    pub fn stores_content(&self) -> bool {
         self.store_content.unwrap_or(!self.is_withheld)
     }
 

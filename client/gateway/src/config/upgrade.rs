@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::{fs, io};
 
+use candor_client::find_config;
+use candor_client::internal::ConfigFile;
 use candor_storage::file;
 
 use super::{CacheMode, Settings};
@@ -80,8 +82,11 @@ impl Settings {
     /// Fails if the list cannot be read or written.
     pub fn apply_upgrade(&mut self) -> Result<(), String> {
         let path = self.folder.join(UPGRADE_FILE);
-        let is_older =
-            self.version.is_none() && (self.predates_defaults || Journal::exists(&self.folder));
+        // A journal that was lost or moved shows no age.
+        let client = find_config(self.client.as_deref());
+        let has_older_files =
+            self.predates_defaults || client.is_ok_and(|file| ConfigFile::has_retired_keys(&file));
+        let is_older = self.version.is_none() && (has_older_files || Journal::exists(&self.folder));
         self.kept = Kept::settle(&path, &self.choices(), is_older)
             .map_err(|error| format!("`{}`: {error}", path.display()))?;
 
@@ -198,7 +203,7 @@ fn parse(text: &str) -> BTreeSet<String> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
     use super::*;
-    use crate::config::CacheSessions;
+    use crate::config::{CacheSessions, McpSettings};
 
     const ROUTE: &str = "[[routes]]\nname = 'a'\nupstream = 'http://localhost'\ncache = 'all'\n";
     const SERVER: &str = "[[mcp]]\nname = 'a'\nupstream = 'http://localhost'\n";
@@ -220,7 +225,7 @@ mod tests {
             );
             done.extend(is_shared.then(|| format!("shares-{}", route.name)));
         }
-        let stores_tools = settings.mcp.iter().any(|server| server.stores_content());
+        let stores_tools = settings.mcp.iter().any(McpSettings::stores_content);
         done.extend(stores_tools.then(|| "mcp".to_owned()));
         done.extend(
             settings
@@ -266,7 +271,14 @@ mod tests {
     fn only_an_older_journal_or_a_retired_key_makes_a_gateway_older() {
         let new = || tempfile::tempdir().unwrap();
         let everything = "stores-a shares-a mcp telemetry";
+        let files = new();
+        let client = files.path().join("client.toml");
+        let older = "endpoints = []\ntenant = 'a'\npolicy_file = 'p'\njoin_chats = true";
+        fs::write(&client, older).unwrap();
+        let older_client = format!("client = '{}'\n", client.display());
+
         for (folder, keys, expected) in [
+            (new(), older_client.as_str(), ("", 3)),
             (new(), "", (everything, 0)),
             (new(), "number_records = true\n", ("", 3)),
             (older_journal(), "version = 2\n", (everything, 0)),

@@ -87,6 +87,25 @@ impl Handover {
             );
         }
 
+        // Their file may not say so, and a copy of it would get the default.
+        let routes = settings
+            .routes
+            .iter()
+            .filter(|route| !route.stores_content());
+        let servers = settings
+            .mcp
+            .iter()
+            .filter(|server| !server.stores_content());
+        for name in routes
+            .map(|route| &route.name)
+            .chain(servers.map(|server| &server.name))
+        {
+            warnings.push(format!(
+                "`{name}` stores no contents: to keep that, give it `store_content = false` in the \
+                 deployment"
+            ));
+        }
+
         let stored = paths::stored(&self.root)?;
         for file in stored
             .iter()

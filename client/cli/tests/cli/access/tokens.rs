@@ -14,14 +14,7 @@ async fn tokens_and_quotas_reach_every_node_and_come_back_from_the_ledger_alone(
     shell.token("app", flags);
     let expiring = shell.token("old", flags);
     let revoked = shell.token("stolen", flags);
-
-    // The key is registered from the start, so the first writer cannot do without it.
-    let keyless = shell
-        .read("app/client.toml")
-        .replace("tenant_key_file", "#");
-    fs::write(shell.0.join("app/keyless.toml"), keyless).unwrap();
-    shell.refused(&shell.decision("loan-0", "app/keyless.toml"), "key");
-
+    check_key_is_needed(&shell);
     let seq = shell.decide("loan-1", "app/client.toml");
     for node in 1..=3 {
         let app = shell.at_node(&cluster, "app/client.toml", node);
@@ -164,6 +157,15 @@ async fn a_refused_command_grants_nothing_and_leaves_no_file() {
     assert_eq!(shell.admin("token list --all"), before);
     let mistyped = shell.candor(&format!("token list --tenant acne {ADMIN}"));
     assert!(String::from_utf8_lossy(&mistyped.stderr).contains("check the name"));
+}
+
+/// The key is registered from the start, so the first writer cannot do without it.
+fn check_key_is_needed(shell: &Shell) {
+    let keyless = shell
+        .read("app/client.toml")
+        .replace("tenant_key_file", "#");
+    fs::write(shell.0.join("app/keyless.toml"), keyless).unwrap();
+    shell.refused(&shell.decision("loan-0", "app/keyless.toml"), "key");
 }
 
 /// A node that has not joined yet must send an application on, and not turn it away.

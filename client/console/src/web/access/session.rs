@@ -11,7 +11,7 @@ use askama::Template;
 use axum::Form;
 use axum::extract::{FromRequestParts, Query, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header};
 use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
 use candor_client::internal::{Followed, following};
 use candor_client::{Caller, Client, Config};
@@ -85,11 +85,13 @@ pub(in crate::web) struct TokenForm {
 
 pub(in crate::web) async fn sign_in_page(
     State(console): Shared,
+    method: Method,
     headers: HeaderMap,
     Query(params): Query<LinkParams>,
 ) -> Result<Response, PageError> {
     let link = console.links.get().zip(params.code.as_deref());
-    if link.is_some_and(|(links, code)| links.redeem(code)) {
+    // A program that only checks the link must not use it up.
+    if method == Method::GET && link.is_some_and(|(links, code)| links.redeem(code)) {
         let adopted = console.link_client.lock().clone();
         let client = adopted.unwrap_or_else(|| console.replica.client.clone());
         let caller = caller(&client).await;
