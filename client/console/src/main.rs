@@ -68,8 +68,10 @@ use replica::derived::Key;
 use replica::store::ReplicaMismatch;
 use replica::{CheckResult, Replica, Snapshot};
 use sql::guard::STACK_BYTES;
+use sql::isolated::{Query, Reader, worker};
 use sql::names::with_typed_names;
 use sql::output::{self, Format};
+use sql::window::Part;
 use sql::{Engine, Limits, Tables, saved};
 use web::{Provider, ServerOptions};
 
@@ -90,6 +92,12 @@ const DEFAULT_FOLDER: &str = "candor-console";
 const TABLE_ROWS_MAX: usize = 1_000;
 
 fn main() -> ExitCode {
+    if std::env::args_os().skip(1).eq(worker::ARGUMENTS) {
+        worker::give_way();
+        return run_on_large_stacks(worker::serve())
+            .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    }
+
     let arguments = Arguments::read();
     log::start(&arguments.command);
     if let Command::Serve {
@@ -536,13 +544,19 @@ async fn run_query(
     let tables = Engine::new(limits)?.tables(&snapshot, tenant, None).await?;
 
     let max_rows = matches!(format, Format::Table).then_some(TABLE_ROWS_MAX);
-    let mut batches = tables.query(sql, args.params, max_rows).await?;
-    if saved_query.is_some() {
-        batches = batches
-            .iter()
-            .map(with_typed_names)
-            .collect::<Result<_, _>>()?;
-    }
+    let mut batches = if saved_query.is_some() {
+        let batches = tables.query(sql, args.params, max_rows).await?;
+        let typed = batches.iter().map(with_typed_names);
+        typed.collect::<Result<_, _>>()?
+    } else {
+        let query = Query {
+            sql: sql.to_owned(),
+            params: args.params,
+            part: Part::first(max_rows),
+            reader: Reader::Command,
+        };
+        tables.query_isolated(query).await?
+    };
     if let (Some(saved_query), Format::Csv) = (saved_query, format) {
         batches = saved_query.in_csv_order(&batches)?;
     }

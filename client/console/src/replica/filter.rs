@@ -10,7 +10,7 @@ const HASH_BYTES: usize = 6;
 pub(super) const HASH_BITS: usize = 8 * HASH_BYTES;
 
 /// The column whose values a filter holds.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Deserialize, Serialize)]
 pub(crate) enum KeyColumn {
     Decision,
     /// Every ID and API key that a record has. It is no column of the tables.

@@ -9,6 +9,12 @@ use std::sync::Arc;
 pub(crate) struct SeqSet(BTreeMap<u64, Arc<Vec<u64>>>);
 
 impl SeqSet {
+    /// Returns a set of one part.
+    pub(crate) fn from_sorted(seqs: Vec<u64>) -> Self {
+        let part = (!seqs.is_empty()).then(|| (0, Arc::new(seqs)));
+        Self(BTreeMap::from_iter(part))
+    }
+
     pub(crate) fn contains(&self, seq: u64) -> bool {
         let list = self.0.range(..=seq).next_back();
         list.is_some_and(|(_, seqs)| seqs.binary_search(&seq).is_ok())

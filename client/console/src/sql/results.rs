@@ -1,4 +1,4 @@
-//! The tables that are computed on demand: the stored results of the cases, expired numbers and reads.
+//! The tables that are computed on demand: the stored results of the cases, and expired numbers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,18 +8,14 @@ use candor_macros::compiled_once;
 use datafusion::arrow::array::{
     ArrayRef, AsArray as _, BooleanArray, Int64Array, RecordBatch, StringArray, UInt64Array,
 };
-use datafusion::common::JoinType;
-use datafusion::prelude::DataFrame;
 use tokio::task::block_in_place;
 
-use super::{SCOPE_TABLE, SDK_CACHE_SQL, Tables, reads};
+use super::{Tables, session};
 use crate::governance::{RequiredReview, ResultChange, StoredReview, Summaries, UnapprovedUse};
 use crate::numbering::Numbering;
 use crate::replica::rows::times;
 
 const EXPIRED: &str = "expired_numbers";
-const READS: &str = "record_reads";
-const SDK_CACHE: &str = "sdk_cache";
 const REVIEWS: &str = "case_reviews";
 const REQUIRED: &str = "required_reviews";
 const UNAPPROVED: &str = "unapproved_uses";
@@ -47,22 +43,30 @@ impl Tables {
                 .get_or_try_init(|| Box::pin(self.load_unapproved()))
                 .await?;
         }
-        if sql.contains(READS) {
-            self.reads_loaded
-                .get_or_try_init(|| Box::pin(self.load_reads()))
-                .await?;
-        }
-        if sql.contains(SDK_CACHE) {
-            self.sdk_cache_loaded
-                .get_or_try_init(|| Box::pin(self.load_sdk_cache()))
-                .await?;
-        }
         if sql.contains(EXPIRED) {
             self.expired_loaded
                 .get_or_try_init(|| async { block_in_place(|| self.load_expired()) })
                 .await?;
         }
-        Ok(())
+
+        let _registering = self.registering.lock().await;
+        session::register_views_for(self.context(), &sql).await
+    }
+
+    /// Returns the rows of the computed tables that a statement names.
+    pub(super) async fn computed_tables_for(
+        &self,
+        sql: &str,
+    ) -> anyhow::Result<BTreeMap<&'static str, Vec<RecordBatch>>> {
+        let sql = sql.to_ascii_lowercase();
+        let mut tables = BTreeMap::new();
+        for name in [EXPIRED, REQUIRED, REVIEWS, UNAPPROVED] {
+            if sql.contains(name) {
+                let all = format!("SELECT * FROM {name}");
+                tables.insert(name, self.query(&all, Vec::new(), None).await?);
+            }
+        }
+        Ok(tables)
     }
 
     /// Replays the results of all cases of the replica's tenant, whatever the scope.
@@ -72,12 +76,6 @@ impl Tables {
     ) -> anyhow::Result<()> {
         let mut summaries = self.summaries.lock().await;
         summaries.replay_results(&self.snapshot, apply).await
-    }
-
-    async fn load_sdk_cache(&self) -> anyhow::Result<()> {
-        let view = self.context().sql(SDK_CACHE_SQL).await?;
-        self.context().register_table(SDK_CACHE, view.into_view())?;
-        Ok(())
     }
 
     async fn load_reviews(&self) -> anyhow::Result<()> {
@@ -101,14 +99,6 @@ impl Tables {
         self.replay_all_tenants(apply).await?;
         self.register_in_scope(UNAPPROVED, unapproved_table(&rows)?)
             .await
-    }
-
-    async fn load_reads(&self) -> anyhow::Result<()> {
-        for function in reads::functions() {
-            self.context().register_udf(function);
-        }
-        let view = self.context().sql(reads::VIEW).await?;
-        self.register_view_in_scope(READS, view, "record_seq").await
     }
 
     fn load_expired(&self) -> anyhow::Result<()> {
@@ -139,22 +129,7 @@ impl Tables {
     /// Registers a table, without the rows that are outside a report's scope.
     async fn register_in_scope(&self, name: &str, rows: RecordBatch) -> anyhow::Result<()> {
         let table = self.context().read_batch(rows)?;
-        self.register_view_in_scope(name, table, "seq").await
-    }
-
-    /// Like [`Self::register_in_scope`]. The column `seq` has the entry that must be in the scope.
-    async fn register_view_in_scope(
-        &self,
-        name: &str,
-        mut table: DataFrame,
-        seq: &str,
-    ) -> anyhow::Result<()> {
-        if self.context().table_exist(SCOPE_TABLE)? {
-            let scope = self.context().table(SCOPE_TABLE).await?;
-            table = table.join(scope, JoinType::LeftSemi, &[seq], &["seq"], None)?;
-        }
-        self.context().register_table(name, table.into_view())?;
-        Ok(())
+        session::register_in_scope(self.context(), name, table, "seq").await
     }
 
     /// Returns the tenants whose cases the tables have.
@@ -165,7 +140,10 @@ impl Tables {
 
         let sql = "SELECT DISTINCT tenant FROM ledger WHERE decision IS NOT NULL";
         let mut tenants = Vec::new();
-        for batch in self.collect(self.statement(sql, Vec::new(), None)).await? {
+        for batch in self
+            .collect(session::statement(self.context(), sql, Vec::new()))
+            .await?
+        {
             let names = batch.column(0).as_string_view();
             tenants.extend(names.iter().flatten().map(str::to_owned));
         }

@@ -4,6 +4,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -19,6 +20,8 @@ use datafusion::logical_expr::{
 };
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::empty::EmptyExec;
+use serde::{Deserialize, Serialize};
+use tokio::task::block_in_place;
 
 use crate::replica::filter::{Filter, KeyColumn};
 use crate::replica::key_index;
@@ -28,26 +31,31 @@ use crate::replica::segment::Segment;
 /// The most ranges in a [`seq_condition`]. Planning a longer one costs more than it saves.
 const RANGES_MAX: usize = 32;
 
+/// Returns the files that may have a match.
+pub(super) type FindFiles =
+    Arc<dyn Fn(SegmentPredicate) -> anyhow::Result<Vec<PathBuf>> + Send + Sync>;
+
 pub(super) struct Segments {
-    pub(super) all: Arc<[Arc<Segment>]>,
+    pub(super) find_files: FindFiles,
     pub(super) schema: SchemaRef,
 }
 
 /// A condition that a segment must meet if any of its rows passes a filter.
-enum SegmentPredicate<'e> {
+#[derive(Deserialize, Serialize)]
+pub(super) enum SegmentPredicate {
     All(Vec<Self>),
     Any(Vec<Self>),
-    NotNull(&'e str),
-    OneOf(&'e str, Vec<&'e str>),
-    OtherThan(&'e str, &'e str),
+    NotNull(String),
+    OneOf(String, Vec<String>),
+    OtherThan(String, String),
     /// With the first entry of each segment that may have one of the keys, once that is needed.
-    Key(KeyColumn, Filter, OnceCell<BTreeSet<u64>>),
+    Key(KeyColumn, Filter, #[serde(skip)] OnceCell<BTreeSet<u64>>),
     Within(RangeColumn, Span),
 }
 
 /// A value whose bounds each segment knows.
-#[derive(Clone, Copy)]
-enum RangeColumn {
+#[derive(Clone, Copy, Deserialize, Serialize)]
+pub(super) enum RangeColumn {
     Seq,
     Recorded,
     Occurred,
@@ -55,26 +63,25 @@ enum RangeColumn {
 
 impl fmt::Debug for Segments {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} segments", self.all.len())
+        f.write_str("segments")
     }
 }
 
-impl Segments {
-    /// Returns the files that may have a match, after checking each.
-    fn matching_files(&self, filters: &[Expr]) -> anyhow::Result<Vec<ListingTableUrl>> {
-        let test =
-            SegmentPredicate::All(filters.iter().map(SegmentPredicate::from_filter).collect());
-        let mut files = Vec::new();
-        for segment in self.all.iter() {
-            if let Some(path) = segment.path()
-                && test.passes(segment, &self.all)?
-            {
-                segment.check()?;
-                files.push(ListingTableUrl::parse(path.display().to_string())?);
-            }
+/// Returns the files that may have a match, after checking each.
+pub(super) fn matching_files(
+    all: &[Arc<Segment>],
+    predicate: &SegmentPredicate,
+) -> anyhow::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for segment in all {
+        if let Some(path) = segment.path()
+            && predicate.passes(segment, all)?
+        {
+            segment.check()?;
+            files.push(path.to_owned());
         }
-        Ok(files)
     }
+    Ok(files)
 }
 
 #[async_trait]
@@ -101,13 +108,16 @@ impl TableProvider for Segments {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let files = tokio::task::block_in_place(|| self.matching_files(filters))
+        let predicates = filters.iter().map(SegmentPredicate::from_filter).collect();
+        let files = block_in_place(|| (self.find_files)(SegmentPredicate::All(predicates)))
             .map_err(|error| DataFusionError::Execution(format!("{error:#}")))?;
         if files.is_empty() {
             let schema = project_schema(&self.schema, projection.map(<[_]>::to_vec).as_ref())?;
             return Ok(Arc::new(EmptyExec::new(schema)));
         }
 
+        let url = |path: &PathBuf| ListingTableUrl::parse(path.display().to_string());
+        let files = files.iter().map(url).collect::<Result<_>>()?;
         let format = ParquetFormat::new().with_options(state.default_table_options().parquet);
         let config = ListingTableConfig::new_with_multi_paths(files)
             .with_listing_options(ListingOptions::new(Arc::new(format)))
@@ -120,17 +130,17 @@ impl TableProvider for Segments {
     }
 }
 
-impl<'e> SegmentPredicate<'e> {
+impl SegmentPredicate {
     /// Returns the test of a filter. Every segment passes that of an unknown one.
-    fn from_filter(filter: &'e Expr) -> Self {
+    fn from_filter(filter: &Expr) -> Self {
         Self::recognize(filter).unwrap_or(Self::All(Vec::new()))
     }
 
     /// Returns `None` for a filter that cannot rule out any segment.
-    fn recognize(filter: &'e Expr) -> Option<Self> {
+    fn recognize(filter: &Expr) -> Option<Self> {
         match filter {
-            Expr::Column(flag) => Some(Self::OneOf(&flag.name, vec!["true"])),
-            Expr::IsNotNull(inner) => Some(Self::NotNull(column(inner)?)),
+            Expr::Column(flag) => Some(Self::OneOf(flag.name.clone(), vec!["true".to_owned()])),
+            Expr::IsNotNull(inner) => Some(Self::NotNull(column(inner)?.to_owned())),
             Expr::InList(list) if !list.negated => {
                 let values = list.list.iter().map(Expr::as_literal);
                 Self::one_of(&list.expr, &values.collect::<Option<Vec<_>>>()?)
@@ -158,18 +168,21 @@ impl<'e> SegmentPredicate<'e> {
     }
 
     /// Returns the test for `left op value`. A column without known bounds need only have a value.
-    fn comparison(left: &'e Expr, op: Operator, value: &'e ScalarValue) -> Option<Self> {
+    fn comparison(left: &Expr, op: Operator, value: &ScalarValue) -> Option<Self> {
         let bounded = |span: fn(u64) -> (u64, u64)| match as_range_value(left, value) {
             Some((range_column, value)) => {
                 let (first, last) = span(value);
                 Some(Self::Within(range_column, Span { first, last }))
             }
-            None => Some(Self::NotNull(column(left)?)),
+            None => Some(Self::NotNull(column(left)?.to_owned())),
         };
 
         match op {
             Operator::Eq => Self::one_of(left, &[value]),
-            Operator::NotEq => Some(Self::OtherThan(column(left)?, value.try_as_str()??)),
+            Operator::NotEq => Some(Self::OtherThan(
+                column(left)?.to_owned(),
+                value.try_as_str()??.to_owned(),
+            )),
             Operator::Lt | Operator::LtEq => bounded(|value| (0, value)),
             Operator::Gt | Operator::GtEq => bounded(|value| (value, u64::MAX)),
             _ => None,
@@ -177,7 +190,7 @@ impl<'e> SegmentPredicate<'e> {
     }
 
     /// Returns the test for `left IN (values)`.
-    fn one_of(left: &'e Expr, values: &[&'e ScalarValue]) -> Option<Self> {
+    fn one_of(left: &Expr, values: &[&ScalarValue]) -> Option<Self> {
         let texts = values.iter().map(|value| value.try_as_str().flatten());
         let Some(texts) = texts.collect::<Option<Vec<_>>>() else {
             let equals = |value: &&ScalarValue| {
@@ -191,7 +204,10 @@ impl<'e> SegmentPredicate<'e> {
         let key_column = KeyColumn::ALL.into_iter().find(|key| key.column() == name);
         Some(match key_column {
             Some(key_column) => Self::key(key_column, texts),
-            None => Self::OneOf(name, texts),
+            None => Self::OneOf(
+                name.to_owned(),
+                texts.into_iter().map(str::to_owned).collect(),
+            ),
         })
     }
 
@@ -219,8 +235,10 @@ impl<'e> SegmentPredicate<'e> {
                 false
             }
             Self::NotNull(name) => outline.may_have(name, |_| true),
-            Self::OneOf(name, values) => outline.may_have(name, |actual| values.contains(&actual)),
-            Self::OtherThan(name, value) => outline.may_have(name, |actual| actual != *value),
+            Self::OneOf(name, values) => {
+                outline.may_have(name, |actual| values.iter().any(|value| value == actual))
+            }
+            Self::OtherThan(name, value) => outline.may_have(name, |actual| actual != value),
             Self::Key(key_column, values, found) => {
                 let starts = if let Some(starts) = found.get() {
                     starts

@@ -1,6 +1,5 @@
 #![allow(clippy::unwrap_used, reason = "test")]
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use candor_ledger::batch_read::{self, view_request_id};
@@ -11,10 +10,11 @@ use candor_ledger::fingerprint::{ExactFields, FingerprintFields};
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::{Get, Operation, ReadContent, Set};
 use candor_test_support::mock::TENANT;
+use datafusion::arrow::array::RecordBatch;
 use serde_json::json;
 
-use super::window::{Source, Window};
-use super::{Engine, Limits, output, saved};
+use super::window::{Part, Source, Window};
+use super::{Engine, Limits, Tables, output, saved};
 use crate::testing::{Ledger, assert_contains, error_text, rows, tables, with_ledger};
 
 fn add_cases(ledger: &Ledger) {
@@ -235,6 +235,47 @@ fn every_saved_query_gives_the_known_result() {
 }
 
 #[test]
+#[ignore = "the other tests start it, as the process of their typed statements"]
+fn worker() {
+    crate::run_on_large_stacks(super::isolated::worker::serve()).unwrap();
+}
+
+async fn typed(tables: &Tables, sql: &str) -> anyhow::Result<Vec<RecordBatch>> {
+    tables.part(&Source::Typed(sql), Part::first(None)).await
+}
+
+#[test]
+fn a_worker_sees_what_the_console_sees_while_the_ledger_grows() {
+    with_ledger(async |ledger| {
+        let engine = Engine::new(crate::REPORT_LIMITS).unwrap();
+        let add_last = |ledger: &Ledger| ledger.add(json!({"id": "last"}));
+        let steps: [fn(&Ledger); 4] = [add_cases, add_calls, Ledger::fill_segment, add_last];
+        for step in steps {
+            step(&ledger);
+            let snapshot = ledger.replica().await.snapshot().unwrap();
+            let tables = engine
+                .tables(&snapshot, Some(snapshot.tenant()), None)
+                .await
+                .unwrap();
+            for from in [
+                "entries",
+                "decisions WHERE decision IN ('last', 'a') OR seq > 5",
+                "case_reviews JOIN reviews USING (seq)",
+                "required_reviews",
+                "entries WHERE seq >= (SELECT COUNT(*) FROM record_reads, sdk_cache)",
+            ] {
+                let sql = format!("SELECT seq FROM {from} ORDER BY seq");
+                let own = tables.query(&sql, Vec::new(), None).await.unwrap();
+                assert_eq!(
+                    rows(&typed(&tables, &sql).await.unwrap(), "seq"),
+                    rows(&own, "seq")
+                );
+            }
+        }
+    });
+}
+
+#[test]
 fn a_statement_can_only_read_the_tables_and_within_limits() {
     with_ledger(async |ledger| {
         let replica = ledger.replica().await;
@@ -243,11 +284,6 @@ fn a_statement_can_only_read_the_tables_and_within_limits() {
         let copy = ledger.folder().join("b.csv");
         let file = file.display();
         let target = copy.display();
-        let mut doubling = "WITH t0 AS (SELECT 1 AS n)".to_owned();
-        for (last, next) in (0..40).zip(1..) {
-            let union = format!("SELECT * FROM t{last} UNION SELECT * FROM t{last}");
-            write!(doubling, ", t{next} AS ({union})").unwrap();
-        }
 
         for (sql, expected) in [
             ("DROP VIEW decisions", "DDL not supported"),
@@ -264,18 +300,13 @@ fn a_statement_can_only_read_the_tables_and_within_limits() {
                 "DDL not",
             ),
             (&format!("SELECT * FROM '{file}'"), "not found"),
-            ("SELECT repeat('x', 9)", "Invalid function"),
             (
                 &format!("SELECT 1{}", " + 1".repeat(3_000)),
                 "more than the limit",
             ),
-            (
-                &format!("{doubling} SELECT n FROM t40"),
-                "more than 1000 subqueries",
-            ),
             ("SELEC 1", "Expected: an SQL statement"),
         ] {
-            let error = error_text(tables.query(sql, Vec::new(), None).await);
+            let error = error_text(typed(&tables, sql).await);
             assert_eq!(error.matches(expected).count(), 1, "{error}");
         }
 
@@ -286,10 +317,7 @@ fn a_statement_can_only_read_the_tables_and_within_limits() {
             "SELECT COUNT(*) AS n FROM copy WHERE {}",
             terms.join(" OR ")
         );
-        assert_eq!(
-            rows(&tables.query(&deep, Vec::new(), None).await.unwrap(), "n"),
-            ["1"]
-        );
+        assert_eq!(rows(&typed(&tables, &deep).await.unwrap(), "n"), ["1"]);
 
         let limits = Limits {
             memory_bytes: 1 << 20,
@@ -343,7 +371,7 @@ fn recorded_and_typed_text_is_never_sql_a_pattern_or_a_formula() {
         ] {
             let window = Window {
                 sort: Some((1, false)),
-                filter,
+                filter: filter.to_owned(),
                 offset,
                 rows: 3,
             };

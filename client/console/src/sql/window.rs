@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use candor_macros::compiled_once;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{Result, plan_err};
@@ -10,14 +11,20 @@ use datafusion::logical_expr::{Expr, LogicalPlan, cast};
 use datafusion::prelude::{DataFrame, lit};
 use futures::FutureExt as _;
 use futures::future::ready;
+use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use super::isolated::{Query, Reader};
 use super::names::{NAME_COLUMNS, as_typed};
-use super::planner::Statement;
-use super::{Tables, guard, number};
+use super::session::{self, Statement};
+use super::{Tables, number};
 
 /// A page is shown without the total if counting fails or takes longer.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The most of a typed statement's result that the console takes into its own memory.
+const PAGE_BYTES_MAX: usize = 8 << 20;
+const DOWNLOAD_BYTES_MAX: usize = 128 << 20;
 
 /// The rows of a table.
 pub(crate) enum Source<'s> {
@@ -30,6 +37,8 @@ pub(crate) enum Source<'s> {
         count_sql: &'s str,
     },
     Rows(RecordBatch),
+    /// A statement that somebody has typed.
+    Typed(&'s str),
     /// A query for some rows of a result that is neither sorted nor filtered. They must cover the
     /// window. `skipped` rows precede them.
     Excerpt {
@@ -41,13 +50,60 @@ pub(crate) enum Source<'s> {
 }
 
 /// The part of a result to show.
-pub(crate) struct Window<'w> {
+#[derive(Clone, Default, Deserialize, Serialize)]
+pub(crate) struct Window {
     /// A column's position, and whether its order is ascending.
     pub(crate) sort: Option<(usize, bool)>,
     /// Text that one of a row's texts or integers must contain, in any case.
-    pub(crate) filter: &'w str,
+    pub(crate) filter: String,
     pub(crate) offset: usize,
     pub(crate) rows: usize,
+}
+
+/// What to return of a result.
+#[derive(Deserialize, Serialize)]
+pub(crate) enum Part {
+    Window(Window),
+    /// All rows that match the window's filter, in its order.
+    Matching(Window),
+    /// The number of rows that match a filter, in the column `total`.
+    Count(String),
+}
+
+impl Part {
+    /// Selects the first rows, or all.
+    pub(crate) fn first(rows: Option<usize>) -> Self {
+        match rows {
+            Some(rows) => Self::Window(Window {
+                rows,
+                ..Window::default()
+            }),
+            None => Self::Matching(Window::default()),
+        }
+    }
+
+    pub(super) fn of(self, statement: Statement) -> Statement {
+        Box::pin(async move {
+            let plan = statement.await?;
+            let is_final = matches!(
+                plan.logical_plan(),
+                LogicalPlan::Analyze(_) | LogicalPlan::Explain(_) | LogicalPlan::Show(_)
+            );
+            let matching = |plan, window: &Window| {
+                apply_sort(apply_filter(plan, &window.filter)?, window.sort)
+            };
+
+            match self {
+                Self::Count(filter) => apply_filter(plan, &filter)?
+                    .aggregate(Vec::new(), vec![count(lit(1)).alias("total")]),
+                _ if is_final => Ok(plan),
+                Self::Matching(window) => matching(plan, &window),
+                Self::Window(window) => {
+                    matching(plan, &window)?.limit(window.offset, Some(window.rows))
+                }
+            }
+        })
+    }
 }
 
 impl Tables {
@@ -55,44 +111,22 @@ impl Tables {
     pub(crate) async fn window(
         &self,
         source: Source<'_>,
-        window: &Window<'_>,
+        window: &Window,
     ) -> anyhow::Result<(Vec<RecordBatch>, Option<usize>)> {
-        if let Source::Sql(sql, _) | Source::Counted { sql, .. } = &source {
-            guard::check_complexity(sql)?;
-            self.load_results_for(sql).await?;
+        if let Source::Excerpt { skipped, total, .. } = source {
+            let mut within = window.clone();
+            within.offset -= skipped;
+            return Ok((self.part(&source, Part::Window(within)).await?, Some(total)));
         }
-
-        let Window {
-            sort, offset, rows, ..
-        } = *window;
-        let (skip, known_total) = match source {
-            Source::Excerpt { skipped, total, .. } => (offset - skipped, Some(total)),
-            _ => (offset, None),
-        };
-
-        let plan = self.plan(&source);
-        let filter = window.filter.to_owned();
-        let statement = Box::pin(async move {
-            let plan = plan.await?;
-            match plan.logical_plan() {
-                LogicalPlan::Analyze(_) | LogicalPlan::Explain(_) | LogicalPlan::Show(_) => {
-                    Ok(plan)
-                }
-                _ => apply_sort(apply_filter(plan, &filter)?, sort)?.limit(skip, Some(rows)),
-            }
-        });
-        let batches = self.collect(statement).await?;
-        if known_total.is_some() {
-            return Ok((batches, known_total));
-        }
+        let batches = self.part(&source, Part::Window(window.clone())).await?;
 
         // A window that is not full is the last one, so the total needs no second query.
         let fetched: usize = batches.iter().map(RecordBatch::num_rows).sum();
-        if fetched < rows && (fetched > 0 || offset == 0) {
-            return Ok((batches, Some(offset + fetched)));
+        if fetched < window.rows && (fetched > 0 || window.offset == 0) {
+            return Ok((batches, Some(window.offset + fetched)));
         }
 
-        let total = self.collect(self.count_plan(&source, window.filter));
+        let total = self.part(&source, Part::Count(window.filter.clone()));
         let total = timeout(COUNT_TIMEOUT, total)
             .await
             .ok()
@@ -101,48 +135,47 @@ impl Tables {
         Ok((batches, total.and_then(|total| total.try_into().ok())))
     }
 
-    /// Returns all rows that match the window's filter, in its order.
-    pub(crate) async fn matching(
+    #[compiled_once]
+    pub(crate) async fn part(
         &self,
-        source: Source<'_>,
-        window: &Window<'_>,
+        source: &Source<'_>,
+        part: Part,
     ) -> anyhow::Result<Vec<RecordBatch>> {
-        if let Source::Sql(sql, _) | Source::Counted { sql, .. } = &source {
-            self.load_results_for(sql).await?;
-        }
-
-        let plan = self.plan(&source);
-        let filter = window.filter.to_owned();
-        let sort = window.sort;
-        let statement = async move { apply_sort(apply_filter(plan.await?, &filter)?, sort) };
-        self.collect(statement.boxed()).await
-    }
-
-    fn plan(&self, source: &Source<'_>) -> Statement {
-        match source {
+        let statement = match source {
+            Source::Typed(sql) => {
+                let is_download = matches!(part, Part::Matching(_));
+                let query = Query {
+                    sql: (*sql).to_owned(),
+                    params: Vec::new(),
+                    part,
+                    reader: Reader::Web(if is_download {
+                        DOWNLOAD_BYTES_MAX
+                    } else {
+                        PAGE_BYTES_MAX
+                    }),
+                };
+                return self.query_isolated(query).await;
+            }
+            Source::Counted {
+                count_sql, params, ..
+            } if matches!(&part, Part::Count(filter) if filter.is_empty()) => {
+                return self
+                    .collect(session::statement(
+                        self.context(),
+                        count_sql,
+                        params.clone(),
+                    ))
+                    .await;
+            }
             Source::Sql(sql, params)
             | Source::Counted { sql, params, .. }
-            | Source::Excerpt { sql, params, .. } => self.statement(sql, params.clone(), None),
+            | Source::Excerpt { sql, params, .. } => {
+                self.load_results_for(sql).await?;
+                session::statement(self.context(), sql, params.clone())
+            }
             Source::Rows(rows) => ready(self.context().read_batch(rows.clone())).boxed(),
-        }
-    }
-
-    /// Returns a plan whose column `total` is the number of rows that match a filter.
-    fn count_plan(&self, source: &Source<'_>, filter: &str) -> Statement {
-        if let Source::Counted {
-            count_sql, params, ..
-        } = source
-            && filter.is_empty()
-        {
-            return self.statement(count_sql, params.clone(), None);
-        }
-
-        let plan = self.plan(source);
-        let filter = filter.to_owned();
-        Box::pin(async move {
-            apply_filter(plan.await?, &filter)?
-                .aggregate(Vec::new(), vec![count(lit(1)).alias("total")])
-        })
+        };
+        self.collect(part.of(statement)).await
     }
 }
 

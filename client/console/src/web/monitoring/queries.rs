@@ -6,13 +6,14 @@ use axum::extract::{Path, State};
 use axum::http::header;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use datafusion::arrow::array::RecordBatch;
+use tokio::task::block_in_place;
 
 use crate::reports::table::Table;
 use crate::sql::output::{self, csv};
 use crate::sql::persons::pseudonyms;
 use crate::sql::saved::{self, Parameter, ParameterError, SavedQuery};
 use crate::sql::seq_condition;
-use crate::sql::window::Source;
+use crate::sql::window::{Part, Source};
 use crate::web::Shared;
 use crate::web::access::session::User;
 use crate::web::page::error::{PageError, PageResult, render};
@@ -197,37 +198,54 @@ pub(in crate::web) async fn run_saved(
     Ok(render(&page)?.into_response())
 }
 
-pub(in crate::web) async fn sql(State(console): Shared, _: User) -> PageResult {
+/// Shows the result of a typed statement, or downloads it if the URL has a `format`.
+pub(in crate::web) async fn sql(State(console): Shared, _: User) -> Result<Response, PageError> {
     let view = console.view().await?;
     let frame = Frame::current();
     let sql = frame.param("sql");
-    let listing = Listing {
-        id: RESULT,
-        title: "Result",
-        source: Source::Sql(sql, Vec::new()),
-        rows: ROWS_FULL_PAGE,
-        empty: "The query returned no rows.",
-    };
-    let result = if sql.trim().is_empty() {
-        None
-    } else {
-        Some(view.window(listing).await)
-    };
+    if !frame.param("format").is_empty() {
+        let rows = view.matching(Source::Typed(sql), RESULT).await?;
+        return Ok(block_in_place(|| spreadsheet(&rows, "query"))?);
+    }
 
-    render(&QueryPage {
+    let mut result = None;
+    if sql.trim().is_empty() {
+        // A worker gets ready while the user types.
+        tokio::spawn(async move {
+            if let Ok(view) = console.view().await {
+                drop(
+                    view.tables
+                        .part(&Source::Typed("SELECT 1"), Part::first(None))
+                        .await,
+                );
+            }
+        });
+    } else {
+        let listing = Listing {
+            id: RESULT,
+            title: "Result",
+            source: Source::Typed(sql),
+            rows: ROWS_FULL_PAGE,
+            empty: "The query returned no rows.",
+        };
+        let mut params = frame.params_except(|name| name.ends_with("-page"));
+        params.push(("format", "excel"));
+        let csv_url = Some(url("/sql", &params));
+        let table = view.window(listing).await;
+        result = Some(table.map(|(table, _)| Table { csv_url, ..table }));
+    }
+
+    let page = QueryPage {
         title: "SQL query",
         filter: PageFilter::default(),
         fields: Vec::new(),
         sql: sql.to_owned(),
         is_editable: true,
         invalid_parameter: None,
-        result: result.map(|result| {
-            result
-                .map(|(table, _)| table)
-                .map_err(|error| format!("{error:#}"))
-        }),
+        result: result.map(|result| result.map_err(|error| format!("{error:#}"))),
         as_of: view.snapshot.as_of(),
-    })
+    };
+    Ok(render(&page)?.into_response())
 }
 
 impl Field {

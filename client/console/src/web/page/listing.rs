@@ -11,7 +11,7 @@ use super::unit::{Unit, format_thousands, money};
 use super::view::View;
 use crate::reports::table::{Cell, Controls, SortLink, Table};
 use crate::sql::names::{NAME_COLUMNS, with_typed_names};
-use crate::sql::window::{Source, Window};
+use crate::sql::window::{Part, Source, Window};
 
 /// The rows on a page of a table that has the page to itself.
 pub(in crate::web) const ROWS_FULL_PAGE: usize = 50;
@@ -69,7 +69,13 @@ impl View {
     ) -> anyhow::Result<Vec<RecordBatch>> {
         let frame = Frame::current();
         let state = TableState::from_frame(&frame, id, 0);
-        let batches = self.tables.matching(source, &state.window).await?;
+        let batches = self
+            .tables
+            .part(&source, Part::Matching(state.window))
+            .await?;
+        if let Source::Typed(_) = source {
+            return Ok(batches);
+        }
         Ok(batches
             .iter()
             .map(with_typed_names)
@@ -92,7 +98,7 @@ impl View {
             .collect();
 
         let mut table = Table::from_batches(listing.title, &batches)?.in_zone(&frame.zone);
-        let empty = match (state.window.filter, state.page) {
+        let empty = match (state.window.filter.as_str(), state.page) {
             ("", 1) => listing.empty,
             (_, 1) => "No rows match the filter.",
             _ => "This page is past the last row.",
@@ -114,7 +120,7 @@ pub(in crate::web) fn requested_rows(frame: &Frame, id: &str, rows: usize) -> Op
 struct TableState<'s> {
     frame: &'s Frame,
     id: &'s str,
-    window: Window<'s>,
+    window: Window,
     page: usize,
 }
 
@@ -132,7 +138,7 @@ impl<'s> TableState<'s> {
             .and_then(|position| position.checked_sub(1));
         let window = Window {
             sort: position.map(|position| (position, !sort.starts_with('-'))),
-            filter: param("filter").trim(),
+            filter: param("filter").trim().to_owned(),
             offset: (page - 1) * rows,
             rows,
         };

@@ -22,6 +22,7 @@ use super::rules_access::{RulesAccess, read_rules_file};
 use crate::retention::minimums::Minimums;
 use crate::retention::{FILE, PRESETS, Rule, Rules, schedule};
 use crate::settings::Change;
+use crate::sql::window::{Part, Source};
 use crate::web::access::administrator;
 use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, Submission, require_erase_right};
@@ -136,6 +137,12 @@ pub(super) async fn change(
         Ok((Rules::from_setting(&retention)?, change))
     });
 
+    let checked = match checked {
+        Ok((rules, change)) => try_typed_conditions(&console, &page.rows)
+            .await
+            .map(|()| (rules, change)),
+        refused => refused,
+    };
     let plan = match checked {
         Ok((rules, change)) if form.get("save") == rules.digest()? => {
             let client = submission.user.client.clone();
@@ -162,6 +169,19 @@ pub(super) async fn change(
         None => StatusCode::OK,
     };
     Ok((status, render(&page)?).into_response())
+}
+
+/// Applies each typed condition to every entry in a worker, before the console itself runs it.
+async fn try_typed_conditions(console: &Console, rows: &[RuleInput]) -> anyhow::Result<()> {
+    for (number, row) in (1..).zip(rows).filter(|(_, row)| !row.condition.is_empty()) {
+        let sql = format!("SELECT subject FROM entries WHERE {}\n", row.condition);
+        let tables = console.view().await?.tables;
+        let count = tables
+            .part(&Source::Typed(&sql), Part::Count(String::new()))
+            .await;
+        count.with_context(|| format!("invalid `where` in rule {number}"))?;
+    }
+    Ok(())
 }
 
 /// Identifies the rules in force: by their revision in the ledger, or else by their file's digest.
