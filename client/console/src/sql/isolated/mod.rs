@@ -83,7 +83,7 @@ impl Tables {
             query,
         };
 
-        let computed = Vec::from_iter(computed.into_values());
+        let computed = computed.into_values().collect::<Vec<_>>();
         let run = self
             .workers
             .run(request, computed, &self.snapshot, self.limits);

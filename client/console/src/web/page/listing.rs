@@ -203,7 +203,7 @@ impl<'s> TableState<'s> {
                 .into_iter()
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
                 .collect(),
-            filter: self.window.filter.to_owned(),
+            filter: self.window.filter.clone(),
             sort_links: (0..table.heading.len()).map(sort_link).map(Some).collect(),
             position: (end > offset).then(|| format!("Rows {first} to {last} of {total}")),
             previous: (self.page > 1).then(|| page_url(last_page.min(self.page - 1))),
