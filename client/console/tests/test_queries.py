@@ -13,13 +13,15 @@ import httpx
 from support import CONSOLE, TIMEOUT_S, add, run, serve, wait_until
 
 PAIRS = "decisions a JOIN decisions b ON a.model = b.model"
-DOUBLINGS = ", ".join(f"t{n + 1} AS (SELECT * FROM t{n} UNION SELECT * FROM t{n})" for n in range(40))
+DOUBLING = "t{1} AS (SELECT * FROM t{0} UNION SELECT * FROM t{0})"
+DOUBLINGS = ", ".join(DOUBLING.format(n, n + 1) for n in range(40))
+LIKE_BOTH = "c.line LIKE '%' || a.person || '%' AND c.line LIKE '%' || b.person || '%'"
+COUNTING = "WITH RECURSIVE t AS (SELECT 1 n UNION ALL SELECT n + 1 FROM t)"
 ENDLESS = "SELECT count(*) FROM range(100000000000000) WHERE value % 7 = 3"
 RUNAWAYS = {
     ENDLESS: "timed out",
-    f"""SELECT count(*) FROM {PAIRS} JOIN decisions c
-        ON c.line LIKE '%' || a.person || '%' AND c.line LIKE '%' || b.person || '%'""": "timed out",
-    "WITH RECURSIVE t AS (SELECT 1 n UNION ALL SELECT n + 1 FROM t) SELECT max(n) FROM t": "timed out",
+    f"SELECT count(*) FROM {PAIRS} JOIN decisions c ON {LIKE_BOTH}": "timed out",
+    f"{COUNTING} SELECT max(n) FROM t": "timed out",
     "SELECT levenshtein(repeat('a', 900000), repeat('b', 900000))": "timed out",
     f"WITH t0 AS (SELECT 1 AS n), {DOUBLINGS} SELECT n FROM t40": "timed out|memory",
     f"SELECT a.model, string_agg(b.line, ',') FROM {PAIRS} GROUP BY a.model": "timed out|memory",
@@ -96,8 +98,9 @@ class Queries(unittest.TestCase):
     def test_the_command_has_the_same_limits(self):
         command = ["--folder", str(self.folder / "replica"), "--entries", "1024", "sql"]
         self.assertIn("timed out", run(CONSOLE, *command, ENDLESS, "--timeout", "1", code=1))
-        large = "SELECT length(lpad('', 2000000000, 'x'))"
-        self.assertIn("more memory", run(CONSOLE, *command, large, "--memory", "64", code=1))
+        limits = ["--memory", "64", "--timeout", str(TIMEOUT_S)]
+        large = "SELECT octet_length(repeat(repeat('x', 1000000), 2000))"
+        self.assertIn("more memory", run(CONSOLE, *command, large, *limits, code=1))
 
         listed = run(CONSOLE, *command, "SELECT array_agg(7) AS n", "--output", "json")
         self.assertEqual(json.loads(listed.splitlines()[0]), {"n": [7]})

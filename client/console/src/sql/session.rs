@@ -257,7 +257,11 @@ pub(super) async fn collect(
     let mut result = start(statement).await?;
     let mut batches = Vec::new();
     let mut bytes = 0;
-    while let Some(batch) = result.try_next().await.map_err(|error| without_source(&error))? {
+    while let Some(batch) = result
+        .try_next()
+        .await
+        .map_err(|error| without_source(&error))?
+    {
         let batch = convert(&batch)?;
         bytes += batch.get_array_memory_size();
         ensure!(

@@ -14,17 +14,12 @@ use futures::future::ready;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::isolated::{Query, Reader};
 use super::names::{NAME_COLUMNS, as_typed};
 use super::session::{self, Statement};
 use super::{Tables, number};
 
 /// A page is shown without the total if counting fails or takes longer.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The most of a typed statement's result that the console takes into its own memory.
-const PAGE_BYTES_MAX: usize = 8 << 20;
-const DOWNLOAD_BYTES_MAX: usize = 128 << 20;
 
 /// The rows of a table.
 pub(crate) enum Source<'s> {
@@ -142,20 +137,7 @@ impl Tables {
         part: Part,
     ) -> anyhow::Result<Vec<RecordBatch>> {
         let statement = match source {
-            Source::Typed(sql) => {
-                let is_download = matches!(part, Part::Matching(_));
-                let query = Query {
-                    sql: (*sql).to_owned(),
-                    params: Vec::new(),
-                    part,
-                    reader: Reader::Web(if is_download {
-                        DOWNLOAD_BYTES_MAX
-                    } else {
-                        PAGE_BYTES_MAX
-                    }),
-                };
-                return self.query_isolated(query).await;
-            }
+            Source::Typed(sql) => return self.query_for_web(sql, part).await,
             Source::Counted {
                 count_sql, params, ..
             } if matches!(&part, Part::Count(filter) if filter.is_empty()) => {

@@ -25,10 +25,15 @@ pub(crate) mod worker;
 
 use super::segments::matching_files;
 use super::session::{Bounds, TOO_LARGE};
+use super::window::Part;
 use super::{Limits, Tables};
 use crate::replica::Snapshot;
 use messages::{Files, Reply, Request, decode_rows, encode_rows};
 pub(crate) use messages::{Query, Reader};
+
+/// The most of a result that the web server takes into its own memory.
+const PAGE_BYTES_MAX: usize = 8 << 20;
+const DOWNLOAD_BYTES_MAX: usize = 128 << 20;
 
 /// The number of queries that run at once. Others wait.
 const RUNNING_MAX: usize = 12;
@@ -68,6 +73,25 @@ struct Usage<'w> {
 }
 
 impl Tables {
+    /// Runs a statement that somebody has typed into a page.
+    pub(super) async fn query_for_web(
+        &self,
+        sql: &str,
+        part: Part,
+    ) -> anyhow::Result<Vec<RecordBatch>> {
+        let bytes_max = match part {
+            Part::Matching(_) => DOWNLOAD_BYTES_MAX,
+            Part::Window(_) | Part::Count(_) => PAGE_BYTES_MAX,
+        };
+        let query = Query {
+            sql: sql.to_owned(),
+            params: Vec::new(),
+            part,
+            reader: Reader::Web(bytes_max),
+        };
+        self.query_isolated(query).await
+    }
+
     /// Runs a query in a worker, which ends with this future. Its tables have no scope.
     pub(crate) async fn query_isolated(&self, query: Query) -> anyhow::Result<Vec<RecordBatch>> {
         super::guard::check_complexity(&query.sql)?;
@@ -213,7 +237,8 @@ impl Worker {
         let tail = snapshot.tail.all_rows()?;
         let known = block_in_place(|| self.known_rows(&tail));
         request.keeps_tail = known > 0;
-        self.send(&postcard::to_extend(&request, Vec::new())?).await?;
+        self.send(&postcard::to_extend(&request, Vec::new())?)
+            .await?;
 
         let added = vec![tail.slice(known, tail.num_rows() - known)];
         self.tail = Some(tail);
@@ -269,8 +294,10 @@ fn private_bytes(id: u32) -> usize {
     let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap_or_default();
     let kibibytes = |line: &str| {
         let (name, value) = line.strip_suffix(" kB")?.split_once(':')?;
-        let is_private = ["RssAnon", "VmSwap"].contains(&name);
-        value.trim().parse::<usize>().ok().filter(|_| is_private)
+        match name {
+            "RssAnon" | "VmSwap" => value.trim().parse::<usize>().ok(),
+            _ => None,
+        }
     };
     status.lines().filter_map(kibibytes).sum::<usize>() << 10
 }
