@@ -11,8 +11,10 @@ use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
+use candor_ledger::rules::roles::Role;
 use candor_ledger::time::Micros;
 
+use crate::mandate::Approvals;
 use crate::mandate::{Answer, Finding, Judgement};
 use crate::schema::{Field, RecordKind, Text, field};
 use crate::view::Record;
@@ -282,6 +284,20 @@ impl Step {
             month: text(field::MONTH),
             has_note: record.body.content.contains_key(NOTE_ROLE),
         })
+    }
+
+    /// Returns whether it takes effect, for a finding on cases with these deciders.
+    pub fn counts(&self, approvals: &Approvals, deciders: &[&str]) -> bool {
+        let actor = &self.actor;
+        match self.action {
+            Action::Resolve | Action::Accept => {
+                approvals.may_resolve_for(actor, self.seq, deciders)
+            }
+            Action::Assign | Action::Reopen => {
+                !approvals.lacks_tick(actor, Role::Resolve, self.seq)
+            }
+            Action::Note | Action::Raise => true,
+        }
     }
 
     /// Returns whether the step's author saw the facts with this basis.

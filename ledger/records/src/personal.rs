@@ -123,7 +123,7 @@ pub(crate) fn is_personal_name(name: &str) -> bool {
 
 /// Whether a text contains an e-mail address, an IBAN, a US social security number or an
 /// international phone number. No id or label looks like one of these by chance.
-pub(crate) fn is_personal_text(text: &str) -> bool {
+pub fn is_personal_text(text: &str) -> bool {
     let compact = || text.replace([' ', '-', '(', ')'], "");
     let is_phone = text.starts_with('+') && {
         let digits = compact().replace('+', "");

@@ -14,7 +14,8 @@ use crate::action::Marks;
 use crate::fields::{FieldType, snake_case};
 pub use crate::names::encode_name;
 use crate::names::{self, ACCOUNTABLE};
-use crate::personal::{is_personal_name, is_personal_text, is_personal_value};
+pub use crate::personal::is_personal_text;
+use crate::personal::{is_personal_name, is_personal_value};
 use crate::schema::field;
 #[doc(inline)]
 pub use crate::view::ERASABLE_FIELDS_ROLE;

@@ -63,6 +63,11 @@ pub(crate) enum Rule {
     ToolsAfterOverrides,
     /// A decision's list of tools also concerns those that a model without a list requested.
     DecisionListsTools,
+
+    /// An invited person's withdrawal, failed evaluation or step of a finding needs the role for it.
+    ColleaguesNeedRoles,
+    /// Somebody who has taken another name stays one approver.
+    OneApproverForEachPerson,
 }
 
 impl Rule {
@@ -94,6 +99,7 @@ impl Rule {
             | Self::OtherWeights
             | Self::ToolsAfterOverrides
             | Self::DecisionListsTools => Revision::V6,
+            Self::ColleaguesNeedRoles | Self::OneApproverForEachPerson => Revision::V7,
         }
     }
 }

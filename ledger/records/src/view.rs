@@ -35,10 +35,12 @@ pub enum Revision {
     /// That of release 0.5.0. A trial takes no effect, a mandate can map outcomes to results, and a
     /// gateway's caller is judged under its own name.
     V5,
-    /// The current one. An outcome of unknown meaning gives no "yes" after an override, a decision
-    /// that is filed again keeps its reviews, and no outcome makes a trial real.
-    #[default]
+    /// That of release 0.6.0. An outcome of unknown meaning gives no "yes" after an override, a
+    /// decision that is filed again keeps its reviews, and no outcome makes a trial real.
     V6,
+    /// The current one. A colleague's record about a model or a finding counts only with the role for it.
+    #[default]
+    V7,
 }
 
 impl Revision {

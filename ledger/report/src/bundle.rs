@@ -22,7 +22,7 @@ use crate::strays::EventCounts;
 use crate::{Failure, unreadable};
 
 /// The number of the layout of new reports.
-pub(crate) const LATEST_LAYOUT: u32 = 6;
+pub(crate) const LATEST_LAYOUT: u32 = 7;
 
 /// The maximum size of a report in bytes.
 pub const REPORT_LEN_MAX: usize = EVIDENCE_LEN_MAX;
@@ -414,7 +414,8 @@ impl Bundle {
             3 => Revision::V3,
             4 => Revision::V4,
             5 => Revision::V5,
-            _ => Revision::V6,
+            6 => Revision::V6,
+            _ => Revision::V7,
         }
     }
 

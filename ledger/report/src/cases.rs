@@ -77,7 +77,7 @@ pub(crate) struct Case<'b> {
     /// Whether leaving out its retracted records keeps the report from a "yes".
     pub(crate) rests_on_retraction: bool,
     /// The resolutions that do not count, because the decider or an actor without the role made them.
-    pub(crate) void_resolutions: BTreeSet<Seq>,
+    pub(crate) void_steps: BTreeSet<Seq>,
     /// The steps of the finding that it shares with other cases, and its own basis in that finding.
     pub(crate) shared_finding: Option<(Vec<Step>, String)>,
 }

@@ -82,8 +82,8 @@ pub(crate) fn judge_cases(mut selection: Selection<'_>, revision: Revision) -> S
         }
 
         for step in steps {
-            if step.action.closes() && !approvals.may_resolve(&step.actor, step.seq, &case.folded) {
-                case.void_resolutions.insert(step.seq);
+            if !step.counts(&approvals, &case.folded.deciders()) {
+                case.void_steps.insert(step.seq);
             }
         }
     }

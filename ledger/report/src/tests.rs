@@ -49,18 +49,18 @@ const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("schemas/json/inference-1.json", "75d95b2ee166"),
     ("records/src/case.rs", "8b1a0587457d"),
     ("records/src/lifecycle.rs", "d1e1ead39ce9"),
-    ("records/src/mandate", "5f423001727e"),
+    ("records/src/mandate", "8f08d188bf4f"),
     ("records/src/retraction.rs", "6e950c6b6859"),
     ("records/src/review.rs", "07184f9a27c5"),
     ("records/src/schema/types.rs", "4fd523833fab"),
     ("records/src/timeline", "a20e42ea572e"),
     ("records/src/transcript", "827b7479c387"),
-    ("records/src/view.rs", "4e7ad8f6d1da"),
+    ("records/src/view.rs", "1e3d21cbb7e4"),
     ("records/src/wire", "d136b10087b5"),
-    ("report/src/cases.rs", "4cc9653fc618"),
+    ("report/src/cases.rs", "ede20e49686e"),
     ("report/src/contents/case.rs", "0cbb8a3a25aa"),
-    ("report/src/judge.rs", "18ef922a41b5"),
-    ("report/src/page", "5f44f3f18200"),
+    ("report/src/judge.rs", "1e0bc2031961"),
+    ("report/src/page", "9f7f3c1a056b"),
 ];
 
 fn path(relative: &str) -> PathBuf {

@@ -67,6 +67,8 @@ pub enum Role {
     /// Marks an invited person, who has only the roles that they are granted. Those grants reserve
     /// nothing, so that an invitation takes no duty from anybody else. It is not in [`Role::ALL`].
     Invited,
+    /// Marks an actor as a further name of the one who granted this. It is not in [`Role::ALL`].
+    SamePerson,
 }
 
 impl Role {
@@ -82,6 +84,10 @@ impl Role {
         Self::Expire,
     ];
 
+    /// An invited person needs one of these to set a legal hold. Erasures and expiries first extend
+    /// the holds that they meet.
+    pub const SETTING_HOLDS: &[Self] = &[Self::LiftHold, Self::Erase, Self::Expire];
+
     /// Returns the name in records and commands.
     pub fn name(self) -> &'static str {
         match self {
@@ -95,6 +101,7 @@ impl Role {
             Self::Expire => "expire",
             Self::Erase => "erase",
             Self::Invited => "invited",
+            Self::SamePerson => "same-person",
         }
     }
 
@@ -145,9 +152,9 @@ impl RoleChange {
         let text = |name: &str| record.get(name).and_then(Value::as_str);
         let holder = text("holder").filter(|holder| name_problem(holder).is_none())?;
         let role = text("role")?;
-        let mut of_invited = [Role::Erase, Role::Invited].into_iter();
+        let mut others = [Role::Erase, Role::Invited, Role::SamePerson].into_iter();
         let change = Self {
-            role: Role::named(role).or_else(|| of_invited.find(|known| known.name() == role))?,
+            role: Role::named(role).or_else(|| others.find(|known| known.name() == role))?,
             holder: holder.to_owned(),
             is_grant: text("action")? == "grant",
         };
@@ -286,10 +293,26 @@ impl Roles {
             .is_some_and(|(_, latest)| latest.is_grant)
     }
 
+    /// Returns the actor who had [taken this name](Role::SamePerson) before the entry `at`, or else the
+    /// name itself. No revocation makes two persons of them.
+    pub fn first_name<'r>(&'r self, actor: &'r str, at: Seq) -> &'r str {
+        let marks = self.entries.get(&Role::SamePerson);
+        let history = marks.and_then(|holders| holders.get(actor));
+        let mark = history.and_then(|history| history.range(..at).find(|(_, mark)| mark.is_grant));
+        mark.map_or(actor, |(_, mark)| &mark.actor)
+    }
+
     /// Returns whether the actor held the role, or it was open to all but invited persons.
     pub fn permits(&self, actor: &str, role: Role, at: Seq) -> bool {
         let is_open = !self.is_reserved(role, at) && !self.holds(actor, Role::Invited, at);
         is_open || self.holds(actor, role, at)
+    }
+
+    /// Returns whether the actor was no invited person, or held one of these roles. It decides an
+    /// act for which anybody else needs only a right.
+    pub fn is_invited_for(&self, actor: &str, roles: &[Role], at: Seq) -> bool {
+        let holds = |role: &Role| self.holds(actor, *role, at);
+        !holds(&Role::Invited) || roles.iter().any(holds)
     }
 
     /// Returns whether an actor's roles allow expiries now. [`Role::Expire`] is never open to all,
@@ -309,10 +332,10 @@ impl Roles {
 
     /// Returns whether an actor's roles allow erasures now. They limit only invited persons.
     pub fn may_erase(&self, actor: &str) -> bool {
-        !self.holds(actor, Role::Invited, NOW) || self.holds(actor, Role::Erase, NOW)
+        self.is_invited_for(actor, &[Role::Erase], NOW)
     }
 
-    /// Returns every tenure but those of [`Role::Invited`], by role, holder and time. A repeated
+    /// Returns every tenure but those of the two marks, by role, holder and time. A repeated
     /// grant starts no new one.
     pub fn tenures(&self) -> Vec<Tenure<'_>> {
         let mut tenures = Vec::new();

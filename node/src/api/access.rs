@@ -182,6 +182,11 @@ pub(crate) const BATCH_ADD: &str = "/candor.record.v1.RecordService/batch_add";
 pub(crate) const ERASE: &str = "/candor.record.v1.RecordService/erase";
 /// The call that stores results, and refreshes them.
 pub(crate) const STORE: &str = "/candor.cache.v1.ResultService/store";
+/// The calls that change the state of cached results.
+pub(crate) const REVOKE: &str = "/candor.cache.v1.CacheService/revoke";
+pub(crate) const REINSTATE: &str = "/candor.cache.v1.CacheService/reinstate";
+pub(crate) const SUPERSEDE: &str = "/candor.cache.v1.CacheService/supersede";
+pub(crate) const SUPERSEDE_MODEL: &str = "/candor.cache.v1.CacheService/supersede_model";
 /// The route for entry bundles, which contain the entries of every tenant.
 pub const ENTRY_TILES: &str = "GET /tile/entries/";
 /// The metrics route. Without TLS, which means on loopback, it needs no credentials.

@@ -192,7 +192,7 @@ impl Approvals {
             for lifecycle in versions.values() {
                 let mut latest = BTreeMap::new();
                 for event in lifecycle {
-                    if event.kind.is_some_and(ModelEvent::is_withdrawal) {
+                    if self.withdraws(event) {
                         latest.clear();
                     } else if event.is_approval()
                         && let Some(mandate) = event.terms()
@@ -215,8 +215,7 @@ impl Approvals {
     pub fn has_mandate_for(&self, model: &Model, approvers: &[String]) -> bool {
         let lifecycle = self.lifecycle(&model.name, &model.version);
         let latest = lifecycle.iter().rfind(|event| {
-            let is_withdrawal = event.kind.is_some_and(ModelEvent::is_withdrawal);
-            is_withdrawal || (event.is_approval() && !self.is_void_in(lifecycle, event))
+            self.withdraws(event) || (event.is_approval() && !self.is_void_in(lifecycle, event))
         });
         latest.is_some_and(|event| {
             event.is_approval()
@@ -325,7 +324,7 @@ impl Approvals {
             is_after_approval |= event.seq == approval.seq;
             if is_after_approval
                 && let Some(kind) = event.kind
-                && kind.is_withdrawal()
+                && self.withdraws(event)
             {
                 let time = seconds(event.time);
                 let reason = format!("the approval was withdrawn by `{kind}`, {time}");
@@ -333,7 +332,9 @@ impl Approvals {
             }
 
             let standing = self.standing(event.author(), Role::Evaluate, &deciders);
-            evaluations.add(event, standing, event.can_count_for(record, reading));
+            if !self.is_unticked(event, Role::Evaluate) {
+                evaluations.add(event, standing, event.can_count_for(record, reading));
+            }
         }
         objections.extend(evaluations.objections());
 

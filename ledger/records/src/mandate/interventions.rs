@@ -12,6 +12,7 @@ use super::judgement::Answer::{self, No, NotEvidenced, Yes};
 use super::judgement::Finding;
 use super::judgement::Question::WithinBounds;
 use super::uses::{ModelUse, all_deciders};
+use crate::case::Case;
 use crate::label::Label;
 use crate::review::{Review, ReviewAction};
 use crate::rules::Rule;
@@ -149,6 +150,22 @@ fn ignored_stops(
         });
     }
     findings
+}
+
+impl Approvals {
+    /// Returns whether a case has a stop that no independent review has lifted.
+    pub fn is_stopped(&self, case: &Case<'_>) -> bool {
+        let deciders = case.deciders();
+        let reviews = case.reviews();
+        let mut state = StopState::default();
+        for review in reviews.iter().filter(|review| !review.is_stated()) {
+            state.apply(
+                review,
+                self.standing(Author::of(review.record), Role::Review, &deciders),
+            );
+        }
+        state.independent.or(state.stated).is_some()
+    }
 }
 
 /// The stops of a case that no independent review has lifted.

@@ -45,7 +45,7 @@ impl<'s> Violation<'s> {
         let (void, steps): (Vec<_>, Vec<_>) = steps
             .into_iter()
             .filter(|step| step.kind == Kind::Violation)
-            .partition(|step| case.void_resolutions.contains(&step.seq));
+            .partition(|step| case.void_steps.contains(&step.seq));
 
         let state = FindingState::of(&steps, &basis);
         let mut response = Response::from_state(&state, |time| case.local(time));
@@ -86,12 +86,15 @@ impl Response {
 
     /// Returns the response to failed fairness or to drift, which is recorded under the model.
     pub(super) fn for_remark(remark: &Remark, selection: &Selection<'_>) -> Self {
+        let revision = selection.bundle.revision();
+        let approvals = selection.approvals(revision);
         let steps: Vec<_> = selection
             .lifecycles
             .values()
             .flatten()
             .filter_map(|entry| Step::of(entry))
             .filter(|step| step.finding == remark.finding)
+            .filter(|step| revision < Revision::V7 || step.counts(&approvals, &[]))
             .collect();
         Self::from_state(&FindingState::of(&steps, ""), |time| selection.local(time))
     }

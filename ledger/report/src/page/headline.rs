@@ -49,6 +49,10 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, has_gaps: bool) 
         text.push("The model's results drifted.".to_owned());
     }
 
+    if selection.ends_early() && selection.bundle.revision() >= Revision::V7 {
+        text.push("The period has not ended, so further cases may follow.".to_owned());
+    }
+
     // What gives the headline its colour comes first.
     if is_current && !has_violations {
         text.rotate_left(1);

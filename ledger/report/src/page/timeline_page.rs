@@ -133,7 +133,8 @@ impl TimelinePage {
         timeline.revision = match self.layout {
             FIRST_LAYOUT => Revision::V4,
             5 => Revision::V5,
-            _ => Revision::V6,
+            6 => Revision::V6,
+            _ => Revision::V7,
         };
         timeline.entries = entries.iter().collect();
         let contents = CaseContents::new(&timeline.entries, &proved, self.texts.clone());

@@ -104,7 +104,7 @@ impl<'a> EventCounter<'a> {
         let writers: Vec<_> = self.writers.iter().map(String::as_str).collect();
         let mut valid_steps = BTreeMap::<_, Vec<_>>::new();
         for step in steps {
-            if !step.action.closes() || approvals.may_resolve_for(&step.actor, step.seq, &writers) {
+            if step.counts(approvals, &writers) {
                 valid_steps.entry(&step.finding).or_default().push(step);
             }
         }

@@ -157,7 +157,7 @@ impl<E: Env> Api<E> {
             Acknowledgement::Sealed,
         );
         let (recorded, answer, checkpoint) = self
-            .submit_change(call, &request.request_id, operation, &options)
+            .change_results(call, &request.request_id, operation, &options)
             .await?;
 
         let outcome = match answer {
@@ -186,7 +186,7 @@ impl<E: Env> Api<E> {
             Acknowledgement::Sealed,
         );
         let (recorded, answer, checkpoint) = self
-            .submit_change(call, &request.request_id, operation, &options)
+            .change_results(call, &request.request_id, operation, &options)
             .await?;
 
         let outcome = match answer {
@@ -216,7 +216,7 @@ impl<E: Env> Api<E> {
             Acknowledgement::Sealed,
         );
         let (recorded, answer, checkpoint) = self
-            .submit_change(call, &request.request_id, operation, &options)
+            .change_results(call, &request.request_id, operation, &options)
             .await?;
 
         let outcome = match answer {
@@ -248,7 +248,7 @@ impl<E: Env> Api<E> {
             Acknowledgement::Sealed,
         );
         let (recorded, answer, checkpoint) = self
-            .submit_change(call, &request.request_id, operation, &options)
+            .change_results(call, &request.request_id, operation, &options)
             .await?;
 
         let outcome = match answer {
@@ -479,6 +479,20 @@ impl<E: Env> Api<E> {
         let (recorded, outcome) = self.describe_entry(submitted, base.as_ref())?;
         let proof = self.proof_if(is_proved(&recorded), base, options)?;
         Ok((recorded, into_answer(outcome)?, proof))
+    }
+
+    /// Like [`Self::submit_change`], for a change of what the cache serves.
+    pub(super) async fn change_results(
+        &self,
+        call: &Call,
+        request_id: &str,
+        operation: Operation,
+        options: &ProofOptions,
+    ) -> Result<(Recorded, Answer, Option<CheckpointProof>), ApiError> {
+        let roles = Box::pin(self.read_roles(call)).await?;
+        self.authorize_role(call, &operation, &roles)?;
+        self.submit_change(call, request_id, operation, options)
+            .await
     }
 
     /// Returns the checkpoint for the proofs of these operations, waiting for it if the caller

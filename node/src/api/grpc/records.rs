@@ -49,7 +49,7 @@ impl<E: Env> Api<E> {
         );
 
         let mut roles = Roles::default();
-        if call.principal.may(Right::Write) && request.items.iter().any(needs_role) {
+        if request.items.iter().any(needs_role) {
             roles = Box::pin(self.read_roles(call)).await?;
         }
 

@@ -209,7 +209,7 @@ impl<E: Env> Api<E> {
             Acknowledgement::Sealed,
         );
         let (recorded, _, checkpoint) = self
-            .submit_change(call, &request.request_id, operation, &options)
+            .change_results(call, &request.request_id, operation, &options)
             .await?;
         Ok(ReinstateModelResponse {
             recorded: Some(recorded),

@@ -11,17 +11,17 @@ use candor_proto::record_v1::RecordItem;
 use super::Api;
 use super::call::Call;
 use super::convert::parse_entry;
-use crate::api::access::{BATCH_ADD, ERASE};
+use crate::api::access::{BATCH_ADD, ERASE, REINSTATE, REVOKE, SUPERSEDE, SUPERSEDE_MODEL};
 use crate::api::principal::Right;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
-/// Returns whether a record needs a role. Records of most kinds are not even parsed.
+/// Returns whether a record may need a role. Records of most kinds are not even parsed.
 pub(super) fn needs_role(item: &RecordItem) -> bool {
-    if item.kind == erasure_request::KIND {
+    if item.kind == erasure_request::KIND || item.kind == HOLD_KIND {
         return true;
     }
-    if item.kind != HOLD_KIND && privileged::role(&item.kind, |_| None).is_none() {
+    if privileged::role(&item.kind, |_| None).is_none() {
         return false;
     }
     let Ok(Value::Object(record)) = canonical::parse(item.record.as_bytes()) else {
@@ -31,14 +31,28 @@ pub(super) fn needs_role(item: &RecordItem) -> bool {
     privileged::role(&item.kind, text).is_some()
 }
 
-fn required_role(operation: &Operation) -> Option<Role> {
-    let add = match operation {
-        Operation::AddRecord(add) if erasure_request::is_request(&add.subject, &add.kind) => {
-            return Some(Role::Erase);
+/// Returns the roles of which an invited person needs one, although nobody else does, and the task
+/// in words.
+fn invited_task(operation: &Operation) -> Option<(&'static [Role], &'static str)> {
+    match operation {
+        Operation::AddRecord(add) if add.kind == HOLD_KIND => {
+            Some((Role::SETTING_HOLDS, "change legal holds"))
         }
-        Operation::AddRecord(add) => add,
-        Operation::Erase(_) => return Some(Role::Erase),
-        _ => return None,
+        Operation::AddRecord(add) if erasure_request::is_request(&add.subject, &add.kind) => {
+            Some((&[Role::Erase], "erase"))
+        }
+        Operation::Erase(_) => Some((&[Role::Erase], "erase")),
+        Operation::Revoke(_)
+        | Operation::Reinstate(_)
+        | Operation::Supersede(_)
+        | Operation::ModelSupersede(_) => Some((&[Role::Retract], "change cached answers")),
+        _ => None,
+    }
+}
+
+fn required_role(operation: &Operation) -> Option<Role> {
+    let Operation::AddRecord(add) = operation else {
+        return None;
     };
     let text = |name: &str| add.record.get(name).and_then(Value::as_str);
     privileged::role(&add.kind, text)
@@ -96,27 +110,28 @@ impl<E: Env> Api<E> {
                 }
                 format!("expiry requires the role `{role}`: {}", remedy(role))
             }
-            Some(Role::Erase) => {
-                if roles.may_erase(actor) {
-                    return Ok(());
-                }
-                format!(
-                    "`{actor}` was not invited to erase: an administrator can allow that on the \
-                     console's page People"
-                )
-            }
             Some(role) if !roles.permits(actor, role, NOW) => {
                 format!(
                     "this requires the role `{role}`, which `{actor}` does not hold: {}",
                     remedy(role)
                 )
             }
-            _ => return Ok(()),
+            _ => match invited_task(operation) {
+                Some((needed, task)) if !roles.is_invited_for(actor, needed, NOW) => format!(
+                    "`{actor}` was not invited to {task}: an administrator can allow that on the \
+                     console's page People"
+                ),
+                _ => return Ok(()),
+            },
         };
 
         let error = ApiError::new(ErrorCode::PermissionDenied, message);
         let method = match operation {
             Operation::Erase(_) => ERASE,
+            Operation::Revoke(_) => REVOKE,
+            Operation::Reinstate(_) => REINSTATE,
+            Operation::Supersede(_) => SUPERSEDE,
+            Operation::ModelSupersede(_) => SUPERSEDE_MODEL,
             _ => BATCH_ADD,
         };
         self.record_denial(method, Some(principal), &error);

@@ -1,6 +1,8 @@
 //! Separates duties: whatever speaks for a use of a model needs an entitled actor other than the
 //! one who decided.
 
+use std::collections::BTreeSet;
+
 use candor_ledger::entry::Model;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::{self, Role};
@@ -8,6 +10,7 @@ use candor_ledger::rules::roles::{self, Role};
 use super::{Approvals, Event};
 use crate::case::Case;
 use crate::mandate::judgement::{Answer, Finding, Question};
+use crate::rules::Rule;
 use crate::schema::{CaptureMethod, ModelEvent, field};
 use crate::view::{Record, Revision};
 
@@ -212,7 +215,7 @@ impl Approvals {
         self.standing(Author::of(evaluation), Role::Evaluate, deciders) == Standing::Independent
     }
 
-    /// Returns whether an approval leaves an earlier one in force, because its actor lacked the
+    /// Returns whether an event leaves an earlier approval in force, because its actor lacked the
     /// role or it still waits for a further approver.
     pub fn is_void(&self, model: &Model, approval: Seq) -> bool {
         let lifecycle = self.lifecycle(&model.name, &model.version);
@@ -221,7 +224,28 @@ impl Approvals {
             .any(|event| event.seq == approval && self.is_void_in(lifecycle, event))
     }
 
+    /// Returns whether an event ends the approvals before it. A program's always does, because a
+    /// pipeline reports what has happened. A colleague's is an act, which needs the role.
+    pub(in crate::mandate) fn withdraws(&self, event: &Event) -> bool {
+        event.kind.is_some_and(ModelEvent::is_withdrawal) && !self.is_unticked(event, Role::Approve)
+    }
+
+    /// Returns whether an invited person has written an event without this role.
+    pub(in crate::mandate) fn is_unticked(&self, event: &Event, role: Role) -> bool {
+        self.lacks_tick(&event.actor, role, event.seq)
+    }
+
+    /// Returns whether an actor was an invited person without this role.
+    pub(crate) fn lacks_tick(&self, actor: &str, role: Role, at: Seq) -> bool {
+        self.revision().has(Rule::ColleaguesNeedRoles)
+            && !self.roles().is_invited_for(actor, &[role], at)
+    }
+
     pub(in crate::mandate) fn is_void_in(&self, lifecycle: &[Event], event: &Event) -> bool {
+        if event.kind.is_some_and(ModelEvent::is_withdrawal) {
+            return !self.withdraws(event);
+        }
+
         let has_role = |event: &Event| {
             self.standing(event.author(), Role::Approve, &[]) != Standing::Unentitled
         };
@@ -237,7 +261,7 @@ impl Approvals {
                     .fold(required, usize::max);
             }
             has_role(event)
-                && (required == 1 || signers(lifecycle, event, has_role).len() >= required)
+                && (required == 1 || self.signers(lifecycle, event, has_role).len() >= required)
         };
 
         // Without an earlier one it stays, so that the verdict can say what is wrong with it.
@@ -281,7 +305,7 @@ impl Approvals {
             .map(Event::required_approvers)
             .fold(approval.required_approvers(), usize::max);
 
-        let actors = signers(lifecycle, approval, counts);
+        let actors = self.signers(lifecycle, approval, counts);
         Signatures {
             actors: actors.into_iter().map(str::to_owned).collect(),
             required,
@@ -318,26 +342,31 @@ impl Approvals {
         stated.set_as_stated();
         Some(stated)
     }
-}
 
-/// Returns the actors who recorded the same terms, up to this approval and since the last withdrawal.
-fn signers<'l>(
-    lifecycle: &'l [Event],
-    approval: &Event,
-    counts: impl Fn(&Event) -> bool,
-) -> Vec<&'l str> {
-    let so_far = || lifecycle.iter().filter(|event| event.seq <= approval.seq);
-    let withdrawn = so_far()
-        .filter(|event| event.kind.is_some_and(ModelEvent::is_withdrawal))
-        .map(|event| event.seq)
-        .max();
+    /// Returns the actors who recorded the same terms, up to this approval and since the last
+    /// withdrawal.
+    fn signers<'l>(
+        &self,
+        lifecycle: &'l [Event],
+        approval: &Event,
+        counts: impl Fn(&Event) -> bool,
+    ) -> Vec<&'l str> {
+        let so_far = || lifecycle.iter().filter(|event| event.seq <= approval.seq);
+        let withdrawals = so_far().filter(|event| self.withdraws(event));
+        let withdrawn = withdrawals.map(|event| event.seq).max();
 
-    let mut actors: Vec<_> = so_far()
-        .filter(|event| event.is_approval() && Some(event.seq) > withdrawn)
-        .filter(|event| event.has_terms_of(approval) && counts(event))
-        .map(|event| event.actor.as_str())
-        .collect();
-    actors.sort_unstable();
-    actors.dedup();
-    actors
+        let mut actors: Vec<_> = so_far()
+            .filter(|event| event.is_approval() && Some(event.seq) > withdrawn)
+            .filter(|event| event.has_terms_of(approval) && counts(event))
+            .map(|event| event.actor.as_str())
+            .collect();
+        actors.sort_unstable();
+        actors.dedup();
+
+        if self.revision().has(Rule::OneApproverForEachPerson) {
+            let mut persons = BTreeSet::new();
+            actors.retain(|actor| persons.insert(self.roles().first_name(actor, approval.seq)));
+        }
+        actors
+    }
 }

@@ -81,7 +81,9 @@ impl Approvals {
         let mut evaluations = Evaluations::default();
         for event in self.lifecycle(&model.name, &model.version) {
             let standing = self.standing(event.author(), Role::Evaluate, &deciders);
-            evaluations.add(event, standing, can_pass);
+            if !self.is_unticked(event, Role::Evaluate) {
+                evaluations.add(event, standing, can_pass);
+            }
         }
         evaluations.0.into_keys().collect()
     }
