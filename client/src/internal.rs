@@ -22,6 +22,7 @@ pub use crate::config::versions::{
 };
 pub use crate::erase::reach::wait_for_backup;
 use crate::erase::request_targets;
+pub use crate::erase::undecided::{UndecidedErasure, undecided_erasures};
 use crate::error::Error;
 pub use crate::hold::blocked::{BlockedErasure, blocked_erasures};
 pub use crate::join::{Joining, join_parsed, move_to_cases, typed_id_key};
@@ -199,11 +200,11 @@ pub async fn person_scope(
 }
 
 impl PersonScope {
-    /// Counts the person's cached outputs that are not erased.
+    /// Counts the person's cached outputs: those that are stored, and those that are erased.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn count_outputs(&self, client: &Client) -> Result<usize, Error> {
+    pub async fn count_outputs(&self, client: &Client) -> Result<(u64, u64), Error> {
         let mut by_result = BTreeMap::<_, BTreeSet<_>>::new();
         for entry in &self.outputs {
             let digests = by_result.entry(&entry.subject).or_default();
@@ -214,16 +215,20 @@ impl PersonScope {
             };
         }
 
-        let mut count = 0;
+        let mut stored = 0;
+        let mut erased = 0;
         for (result, digests) in by_result {
             let trail = client.lifecycle(result.clone()).await?;
             let inventory = inventory_of(&trail);
-            count += digests
-                .iter()
-                .filter(|digest| !inventory.is_erased(digest))
-                .count();
+            for digest in &digests {
+                if inventory.is_erased(digest) {
+                    erased += 1;
+                } else {
+                    stored += 1;
+                }
+            }
         }
-        Ok(count)
+        Ok((stored, erased))
     }
 }
 
@@ -278,6 +283,14 @@ pub async fn extend_holds(client: &Client, cases: &[String]) -> Result<Option<Se
 /// See [`Error`].
 pub async fn clock_doubt(client: &Client) -> Result<Option<String>, Error> {
     Ok(Notices::fetch(&client.inner).await?.clock_doubt)
+}
+
+/// Returns the number of entries that the backup has reported to hold, if it has reported.
+///
+/// # Errors
+/// See [`Error`].
+pub async fn backed_up(client: &Client) -> Result<Option<u64>, Error> {
+    Ok(Notices::fetch(&client.inner).await?.backup.entries)
 }
 
 /// Like [`Source::report_backup`], with the backup's state.

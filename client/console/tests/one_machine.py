@@ -9,11 +9,12 @@ from http.server import ThreadingHTTPServer
 from pathlib import Path
 
 from shop import Model
-from support import CANDOR, BrowserTest, free_port, wait_until
+from support import CANDOR, TIMEOUT_S, BrowserTest, free_port, press, text, wait_until
 
 
 class OneMachine(BrowserTest):
     provider = Model
+    serve_options = ()
 
     def setUp(self):
         # The Python package looks for the program there.
@@ -25,7 +26,7 @@ class OneMachine(BrowserTest):
         self.ledger = self.folder / "ledger"
         self.gateway = f"127.0.0.1:{free_port()}"
         log = self.folder / "serve.log"
-        command = [CANDOR, "serve", self.ledger, "--listen", self.gateway]
+        command = [CANDOR, "serve", self.ledger, "--listen", self.gateway, *self.serve_options]
         command += ["--upstream", f"http://127.0.0.1:{model.server_port}/v1"]
         with log.open("w") as output:
             server = self.enterContext(subprocess.Popen(command, stdout=output, stderr=output))
@@ -43,3 +44,28 @@ class OneMachine(BrowserTest):
             page.get_by_role("link", name=link).click()
         download.value.save_as(self.folder / name)
         return self.folder / name
+
+    def invite(self, page, name, displayed, *ticks, scripts=True):
+        """Returns a page of the new colleague, which shows their token."""
+        page.goto(f"{self.url}/people")
+        form = page.get_by_role("form", name="Invite a colleague")
+        form.get_by_label("Name or e-mail").fill(name)
+        form.get_by_label("Displayed as").fill(displayed)
+        for tick in ticks:
+            form.get_by_label(tick).check()
+        press(form, "Create the invitation")
+
+        context = self.browser.new_context(java_script_enabled=scripts)
+        context.set_default_timeout(TIMEOUT_S * 1000)
+        colleague = context.new_page()
+        colleague.goto(re.search(r"http\S+", text(page))[0])
+        press(colleague, "Accept and sign in")
+        return colleague
+
+    def inbox(self, page):
+        page.goto(self.url)
+        return text(page.locator(".inbox"))
+
+    def follow(self, page, name):
+        with page.expect_navigation():
+            page.get_by_role("link", name=name).first.click()

@@ -147,6 +147,11 @@ class BrowserTest(unittest.TestCase):
         self.addCleanup(page.close)
         return page
 
+    def screenshot(self, page: Page, name: str) -> None:
+        """Saves what is in view, if `$SHOTS` is set."""
+        if shots := os.environ.get("SHOTS"):
+            page.screenshot(path=f"{shots}/{name}.png")
+
     def assert_accessible(self, page: Page, name: str) -> None:
         """Checks the open page with axe, and that it fits paper, a phone and a wide screen."""
         # The pages block scripts, so inject axe through the debugger.

@@ -245,7 +245,7 @@ class Findings(Tenant):
         page.get_by_role("link", name="Resolve").click()
 
         page.get_by_label("What was done").select_option("corrected")
-        page.get_by_label("New owner").fill("Olga Novák")
+        page.get_by_label("New owner").select_option("olga@example.com")
         page.get_by_role("button", name="Record").click()
         expect(page.locator("textarea")).to_have_attribute("aria-invalid", "true")
         page.locator("textarea").fill("Ada was told, <b>and</b> got her loan.")
@@ -253,7 +253,7 @@ class Findings(Tenant):
         expect(page.locator("h1")).to_have_text("Violation Resolved")
         done = "olga@example.com resolved the finding: the decision was corrected"
         page.get_by_role("link", name="Show the notes").click()
-        for part in (done, "to Olga Novák", "Ada was told, <b>and</b> got her loan."):
+        for part in (done, "to olga@example.com", "Ada was told, <b>and</b> got her loan."):
             expect(page.locator("main")).to_contain_text(part)
         self.assert_accessible(page, "finding")
 
@@ -308,7 +308,7 @@ class SharedFindings(Tenant):
         # The step covers what the page showed, and not the case that arrives meanwhile.
         self.use("2", 120, 1)
         wait_until(lambda: "121 cases" in page.request.get(page.url).text())
-        press(page, "Record")
+        press(page, "Record the step")
         self.assertIn("further cases have followed", text(page))
 
         for path in PLAIN_PAGES:

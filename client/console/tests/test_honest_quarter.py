@@ -97,7 +97,7 @@ class HonestQuarter(OneMachine):
         kim.locator("textarea").fill("The income is verified.")
         press(kim, "Change to “approved”")
         press(stale, "Confirm “declined”")
-        self.assertIn("reviewed again since you opened it", text(stale))
+        self.assertIn("somebody has just reviewed", text(stale))
 
     def report(self, page):
         page.goto(f"{self.url}/reports")
@@ -167,8 +167,7 @@ class HonestQuarter(OneMachine):
             kim.goto(f"{self.url}/retention")
             form = kim.get_by_role("form", name="Legal hold")
             form.get_by_label("Case").fill("loan-1")
-            form.get_by_label("Action").select_option("lift")
-            press(form, "Submit")
+            press(form, "Lift hold")
             return text(kim)
 
         page.goto(f"{self.url}/people")

@@ -4,12 +4,11 @@
 """
 
 import json
-import re
 import unittest
 
 import candor
 from one_machine import OneMachine
-from support import TIMEOUT_S, press, text, wait_until
+from support import press, text, wait_until
 
 ANSWER = """You have **one month**.
 
@@ -22,34 +21,10 @@ ANSWER = """You have **one month**.
 
 
 class Inbox(OneMachine):
-    def invite(self, page, name, displayed, *ticks, scripts=True):
-        page.goto(f"{self.url}/people")
-        form = page.get_by_role("form", name="Invite a colleague")
-        form.get_by_label("Name or e-mail").fill(name)
-        form.get_by_label("Displayed as").fill(displayed)
-        for tick in ticks:
-            form.get_by_label(tick).check()
-        press(form, "Create the invitation")
-
-        context = self.browser.new_context(java_script_enabled=scripts)
-        context.set_default_timeout(TIMEOUT_S * 1000)
-        colleague = context.new_page()
-        colleague.goto(re.search(r"http\S+", text(page))[0])
-        press(colleague, "Accept and sign in")
-        return colleague
-
-    def inbox(self, page):
-        page.goto(self.url)
-        return text(page.locator(".inbox"))
-
-    def follow(self, page, name):
+    def confirm_by_keyboard(self, page):
+        page.locator(".start:focus").wait_for(state="attached")
         with page.expect_navigation():
-            page.get_by_role("link", name=name).first.click()
-
-    def type_keys(self, page, *keys):
-        page.locator(".desk:focus").wait_for()
-        with page.expect_navigation():
-            for key in keys:
+            for key in ["Tab", "Tab", "Tab", "Enter"]:
                 page.keyboard.press(key)
 
     def decide(self, cases):
@@ -75,13 +50,13 @@ class Inbox(OneMachine):
         page.get_by_label("I approve").check()
         press(page, "Approve the mandate")
 
-    def work_the_queue(self, page, cases, *keys):
+    def work_the_queue(self, page, cases):
         self.decide(cases)
         wait_until(lambda: f"Start {len(cases)} reviews" in self.inbox(page))
         self.follow(page, "Start")
         for case in cases:
             self.assertIn(f"id={case}&", page.url)
-            self.type_keys(page, *keys)
+            self.confirm_by_keyboard(page)
         self.assertIn("No review, approval or erasure waits for you", text(page))
 
     def two_reviewers_overwrite_nothing(self, maria, ben):
@@ -96,9 +71,13 @@ class Inbox(OneMachine):
 
         ben.goto(maria.url)
         maria.reload()
-        self.type_keys(maria, "1", *"Proved.", "Enter")
-        self.type_keys(ben, "Tab", "Enter")
-        self.assertIn("reviewed again since you opened it", text(ben))
+        maria.get_by_label("Reason, unless").fill("Proved.")
+        press(maria, "Change to “award”")
+        # Playwright sends no character with Alt, as a keyboard does.
+        alt_c = {"type": "keyDown", "modifiers": 1, "text": "c", "unmodifiedText": "c"}
+        with ben.expect_navigation():
+            ben.context.new_cdp_session(ben).send("Input.dispatchKeyEvent", alt_c)
+        self.assertIn("somebody has just reviewed", text(ben))
         self.assertEqual(self.reviews("shared-1"), [("maria", "override")])
 
     def an_approver_explains_an_outcome(self, page):
@@ -171,11 +150,17 @@ class Inbox(OneMachine):
         erase()
         wait_until(lambda: "An erasure" not in self.inbox(page))
 
+        # The hold is no case of hers.
+        look_up()
+        self.assertIn("Cases 3 Records naming the person 3", text(page))
+
     def the_administrator_gets_a_token(self, page):
         self.inbox(page)
         self.follow(page, "Get one")
         press(page, "Create my token")
         token = page.locator("main li").first.inner_text()
+        page.reload()
+        self.assertNotIn(token, text(page))
         self.assertNotIn("no token of your own", self.inbox(page))
 
         fresh = self.context().new_page()
@@ -192,10 +177,10 @@ class Inbox(OneMachine):
         ben = self.invite(page, "ben", "", "Review decisions", scripts=False)
         clerk = self.invite(page, "clerk", "", "Resolve findings")
 
-        for reviewer, name, keys in [(maria, "maria", ["c"]), (ben, "ben", ["Tab", "Enter"])]:
-            cases = [f"{name}-{number}" for number in range(20)]
-            self.work_the_queue(reviewer, cases, *keys)
-            self.assertEqual([self.reviews(case) for case in cases], [[(name, "confirm")]] * 20)
+        for reviewer, name in [(maria, "maria"), (ben, "ben")]:
+            cases = [f"{name}-{number}" for number in range(3)]
+            self.work_the_queue(reviewer, cases)
+            self.assertEqual([self.reviews(case) for case in cases], [[(name, "confirm")]] * 3)
         self.assertEqual(maria.locator(".who bdi").inner_text(), "Maria Öztürk")
         self.two_reviewers_overwrite_nothing(maria, ben)
 

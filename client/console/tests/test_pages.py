@@ -171,11 +171,11 @@ class Pages(BrowserTest):
         tab_to(self.case)
         page.keyboard.press("Enter")
         page.wait_for_url("**/case?id=**")
-        tab_to("New decision")
-        page.keyboard.type("approved")
         tab_to("Reason")
         page.keyboard.type("Her income was proved by letter.")
-        page.keyboard.press("Shift+Tab")
+        tab_to("New decision")
+        page.keyboard.type("approved")
+        tab_to("Change to this decision")
         page.keyboard.press("Enter")
         page.get_by_role("heading", name="declined, then overridden to approved").wait_for()
         output = run(CANDOR, "record", "show", self.case, "--contents")
@@ -369,7 +369,7 @@ class Pages(BrowserTest):
         for case, found in (("mistyped", "label .field-error"), (self.case, "[role=status]")):
             page.goto(f"{self.url}/retention")
             page.get_by_label("Case (decision ID)").fill(case)
-            page.get_by_role("button", name="Submit").click()
+            page.get_by_role("button", name="Set hold").click()
             page.locator(found, has_text=case).wait_for()
         until = time.monotonic() + TIMEOUT_S
         while not page.get_by_role("link", name=self.case).count():

@@ -201,7 +201,7 @@ class Quarter(Tenant):
         page.get_by_role("link", name="Resolve").click()
         page.get_by_label("What was done").select_option("corrected")
         page.locator("textarea").fill("The applicant was told.")
-        press(page, "Record")
+        press(page, "Record the step")
         before = self.report()
         for part in (
             f"sso:{ANNA}",

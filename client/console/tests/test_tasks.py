@@ -256,9 +256,8 @@ class Tasks(BrowserTest):
             page = self.open("/retention")
         form = page.get_by_role("form", name="Legal hold")
         form.get_by_label("Case").fill(case)
-        form.get_by_label("Action").select_option(action)
         self.assert_guarded(form)
-        self.press_twice(form, "Submit")
+        self.press_twice(form, f"{action.capitalize()} hold", action=action)
         self.assertIn(", by dpo", text(page))
 
     def test_each_task_of_the_guide_is_tested_and_its_command_issues_one_of_the_tokens(
@@ -284,8 +283,11 @@ class Tasks(BrowserTest):
                 page = self.open("/findings", "What was done")
             page.get_by_role("checkbox", name="Select:").first.check()
             page.get_by_label("What was done").select_option(step)
-            page.get_by_label("Note" if step else "New owner").last.fill("Olga")
-            press(page, "Record")
+            if step:
+                page.get_by_label("Note").last.fill("Olga was told.")
+            else:
+                page.get_by_label("New owner").select_option("dpo")
+            press(page, "Record the step")
             self.assertRegex(text(page), r"Recorded in entry \d+, by dpo")
         self.assertEqual(len(self.records("--kind", "finding_step")), 3)
 
@@ -398,9 +400,9 @@ class Tasks(BrowserTest):
         form = page.get_by_role("form", name="Run now")
         form.get_by_label("I understand").check()
         self.assert_guarded(form)
-        stale = fields(form) | {"rules": "0"}
+        stale = fields(form) | {"seen": "0"}
         refused = self.signed_in.request.post(f"{self.url}/retention/run", form=stale)
-        self.assertIn("The rules have changed", refused.text())
+        self.assertIn("the rules changed after", refused.text())
         self.assertIn("Too little income.", self.contents("old-1"))
         self.press_twice(form, "Erase what is due")
         page = self.open(

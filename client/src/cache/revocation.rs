@@ -1,10 +1,12 @@
 //! Revokes and reinstates an answer, in every result that holds it.
 
 use candor_ledger::entry::{Body, Entry, Op, Revocation, Subject};
+use candor_ledger::fingerprint::FieldError;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::RequestId;
 use candor_macros::compiled_once;
 use candor_proto::{ErrorCode, cache_v1 as wire};
+use candor_records::privacy;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -144,6 +146,12 @@ impl Client {
         output: [u8; 32],
         request: Request<'_>,
     ) -> Result<Revocations, Error> {
+        if privacy::is_personal_text(request.reason) {
+            let problem =
+                "has personal data, and would stay in the ledger permanently: use other words";
+            return Err(FieldError::new("reason", problem).into());
+        }
+
         // First, so that no failure of the rest can leave this result as it was.
         let requested = self.change_result(fingerprint, output, request).await;
         let may_be_repeat = matches!(&requested, Err(Error::Refused { reason, .. })

@@ -37,6 +37,7 @@ pub(crate) mod request;
 mod roles;
 mod shared;
 mod targets;
+pub(crate) mod undecided;
 pub(crate) mod values;
 pub(crate) mod waiting;
 
@@ -438,6 +439,7 @@ impl Client {
         review: &CandidateReview,
     ) -> Result<(), Error> {
         let mut found_person = false;
+        let mut mentions = Vec::new();
         let (start, targets) = match (target, start) {
             (ErasureTarget::Subject(typed, _), Some(start)) => {
                 (start, decision_targets(typed, self))
@@ -449,7 +451,8 @@ impl Client {
                     .not_covered
                     .extend(coverage.gaps.iter().cloned());
                 let start = Start::person(self, Verb::ErasePerson, coverage.names()).await?;
-                found_person = start.has_found_person();
+                found_person = !start.found_person().is_empty();
+                mentions = undecided::mentions(start.found_person(), &coverage.names());
                 (start, request_targets(coverage))
             }
             (ErasureTarget::Subject(..), None) => {
@@ -483,6 +486,18 @@ impl Client {
             eraser.result.candidates.clear();
         } else if is_real {
             notes.add_excluded(&excluded, self, eraser.approver).await?;
+        }
+
+        if is_real && !mentions.is_empty() {
+            // An erasure that fails must not have closed the earlier note.
+            eraser.flush().await?;
+            Box::pin(undecided::note(
+                self,
+                &eraser.result,
+                &mentions,
+                eraser.approver,
+            ))
+            .await?;
         }
         Ok(())
     }

@@ -44,7 +44,7 @@ impl Client {
         let names = coverage.names();
         let standing = self.standing_hold(&names).await?;
         let start = Start::person(self, Verb::HoldPerson, names).await?;
-        if !start.has_found_person() {
+        if start.found_person().is_empty() {
             let problem = "is named in no record, so nothing was put on hold: check the spelling";
             return Err(FieldError::new("person", problem).into());
         }

@@ -21,6 +21,7 @@ use crate::error::Error;
 use crate::record::search::{NextPage, by_trace};
 use crate::request::options::ChangeOptions;
 use crate::request::record::NewRecord;
+use crate::response::recorded::Recorded;
 
 const LISTED: &str = "candor_listed";
 const EXCLUDED: &str = "candor_excluded";
@@ -40,19 +41,15 @@ impl CandidateNotes {
     /// Reads the notes on a target that has these names in requests.
     pub(crate) async fn load(client: &Client, targets: &[String]) -> Result<Self, Error> {
         let keys: Vec<_> = targets.iter().map(|target| key_of(target)).collect();
-        let searches: Vec<_> = keys.iter().map(|key| by_trace(id_name(key))).collect();
-        let found = client.find_rest(NextPage::new(searches)).await?;
+        let found = find(client, &keys).await?;
 
         let mut notes = Self {
             key: keys.into_iter().next(),
             ..Self::default()
         };
         for record in found.iter().filter_map(|item| Record::of(&item.entry)) {
-            // Only a token that may erase can write these.
-            if is_request(&record.entry.subject, &record.body.kind) {
-                notes.listed.extend(numbers(record, LISTED));
-                notes.excluded.extend(numbers(record, EXCLUDED));
-            }
+            notes.listed.extend(numbers(record, LISTED));
+            notes.excluded.extend(numbers(record, EXCLUDED));
         }
         Ok(notes)
     }
@@ -89,35 +86,57 @@ impl CandidateNotes {
         let Some(key) = &self.key else {
             return Ok(());
         };
-        let permanent = [field::APPROVER.name(), field::CALL_ID.name(), list];
-        let client = client
-            .clone()
-            .with_permanent_fields(&permanent.map(str::to_owned));
-
         for chunk in Vec::from_iter(entries).chunks(NUMBERS_MAX) {
             let numbers = chunk.iter().map(|seq| Value::number(seq.0)).collect();
-            let mut fields = Object::new();
-            fields.insert(
-                field::APPROVER.name().to_owned(),
-                names::name(approver).into(),
-            );
-            fields.insert(field::CALL_ID.name().to_owned(), key.as_str().into());
-            fields.insert(list.to_owned(), Value::Array(numbers));
-
-            let record = NewRecord {
-                subject: Subject::Decision(HASHED_DECISION.to_owned()),
-                kind: KIND.to_owned(),
-                schema: candor_records::schema_of(KIND),
-                record: fields,
-                contents: Vec::new(),
-            };
-            Box::pin(client.add_record(record, ChangeOptions::default())).await?;
+            record(client, key, approver, &[(list, Value::Array(numbers))]).await?;
         }
         Ok(())
     }
 }
 
-fn key_of(target: &str) -> String {
+/// Returns the notes under these keys.
+pub(crate) async fn find(client: &Client, keys: &[String]) -> Result<Vec<Recorded>, Error> {
+    let searches: Vec<_> = keys.iter().map(|key| by_trace(id_name(key))).collect();
+    let mut found = client.find_rest(NextPage::new(searches)).await?;
+
+    // Only a token that may erase can write these.
+    found.retain(|item| {
+        Record::of(&item.entry).is_some_and(|note| is_request(&note.entry.subject, &note.body.kind))
+    });
+    Ok(found)
+}
+
+/// Records a note. All of its fields are permanent.
+pub(crate) async fn record(
+    client: &Client,
+    key: &str,
+    approver: &str,
+    values: &[(&str, Value)],
+) -> Result<(), Error> {
+    let common = [
+        (field::APPROVER.name(), names::name(approver).into()),
+        (field::CALL_ID.name(), key.into()),
+    ];
+    let mut fields = Object::new();
+    let mut permanent = Vec::new();
+    for (name, value) in common.iter().chain(values) {
+        fields.insert((*name).to_owned(), value.clone());
+        permanent.push((*name).to_owned());
+    }
+
+    let record = NewRecord {
+        subject: Subject::Decision(HASHED_DECISION.to_owned()),
+        kind: KIND.to_owned(),
+        schema: candor_records::schema_of(KIND),
+        record: fields,
+        contents: Vec::new(),
+    };
+    let client = client.clone().with_permanent_fields(&permanent);
+    Box::pin(client.add_record(record, ChangeOptions::default())).await?;
+    Ok(())
+}
+
+pub(crate) fn key_of(target: &str) -> String {
     let digest = sha3_256_parts(&[b"candor.erasure-candidates.v1\n", target.as_bytes()]);
     format!("{KEY_PREFIX}{:.KEY_DIGITS$}", hex::encode(digest))
 }

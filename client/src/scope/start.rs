@@ -184,11 +184,9 @@ impl Start {
         self.person.is_none() && self.seeds.iter().all(Seed::is_whole)
     }
 
-    /// Whether any entry names the person.
-    pub(crate) fn has_found_person(&self) -> bool {
-        self.person
-            .as_ref()
-            .is_some_and(|person| !person.found.is_empty())
+    /// Returns the entries that name the person, if it starts from one.
+    pub(crate) fn found_person(&self) -> &[Recorded] {
+        self.person.as_ref().map_or(&[], |person| &person.found)
     }
 
     /// Returns the most branches that one of the whole cases has.

@@ -359,9 +359,7 @@ pub(crate) fn with_closing_steps(
     }
 
     let mut steps = block_in_place(|| steps::since(snapshot, 0))?;
-    steps.retain(|step| {
-        !step.action.closes() || approvals.may_resolve_for(&step.actor, step.seq, &[])
-    });
+    steps.retain(|step| step.counts(approvals, &[]));
     let with_step = |facts: Facts| {
         let own = steps.iter().filter(|step| step.finding == facts.id);
         let closing = FindingState::of(own, &facts.basis).closed_by.cloned();

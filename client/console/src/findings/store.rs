@@ -319,6 +319,14 @@ impl FindingStore {
         self.is_resolver(actor) && self.approvals.may_resolve_for(actor, at, &deciders)
     }
 
+    /// Returns whether a step of this finding takes effect.
+    pub(crate) fn counts(&self, step: &Step, facts: &Facts) -> bool {
+        if step.action.closes() {
+            return self.may_close(&step.actor, step.seq, facts);
+        }
+        step.counts(&self.approvals, &[])
+    }
+
     /// Fails if a step of this actor would not close a finding.
     pub(crate) fn require_may_close(&self, actor: &str, facts: &Facts) -> anyhow::Result<()> {
         let reason = if facts.is_on_strays() && self.writers.contains(actor) {
@@ -347,8 +355,7 @@ impl FindingStore {
     /// Applies the steps that count, whether or not the finding was raised.
     pub(super) fn lifecycle(&self, facts: &Facts) -> FindingState<'_> {
         let steps = self.steps_of(facts).iter();
-        let valid_steps = steps
-            .filter(|step| !step.action.closes() || self.may_close(&step.actor, step.seq, facts));
+        let valid_steps = steps.filter(|step| self.counts(step, facts));
         FindingState::of(valid_steps, &facts.basis)
     }
 

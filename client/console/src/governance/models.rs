@@ -94,6 +94,15 @@ impl Models {
         lifecycles
     }
 
+    /// Returns the entries of one model version.
+    pub(crate) fn lifecycle(&self, subject: &Subject) -> Vec<Entry> {
+        let entries = self.events.iter().map(|event| &event.entry);
+        entries
+            .filter(|entry| entry.subject == *subject)
+            .cloned()
+            .collect()
+    }
+
     pub(crate) fn event(&self, seq: Seq) -> Option<&ModelEvent> {
         let index = self
             .events

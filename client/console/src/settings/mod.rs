@@ -12,6 +12,7 @@ use candor_ledger::entry::RECORD_LEN_MAX;
 use candor_ledger::escape::escaped;
 use candor_ledger::expiry::ExpiryRecord;
 use candor_ledger::ids::Seq;
+use candor_ledger::rules::roles::NOW;
 use candor_records::json::to_canonical;
 use candor_records::settings::{
     Alerts, Approvers, Duties, Organisation, People, Retention, Safeguards, Schedule, Section,
@@ -192,11 +193,11 @@ pub(crate) async fn confirm_retention(
         expected.is_none_or(|expected| expected == revision),
         "nothing was confirmed: the latest revision is {revision}, by `{author}`. Read it first"
     );
+
+    let roles = Box::pin(client.roles()).await?;
+    let caller = client.caller().await?.unwrap_or_default();
     ensure!(
-        client
-            .caller()
-            .await?
-            .is_none_or(|caller| caller.actor != version.actor),
+        roles.first_name(&caller.actor, NOW) != roles.first_name(&version.actor, NOW),
         "`{author}` saved these settings, so another administrator must confirm them"
     );
 

@@ -17,6 +17,7 @@ use super::page::frame::{Frame, url};
 use super::page::row::InboxRow;
 use super::page::unit::{display_name, format_time, pluralize};
 use super::{Console, Shared, models, people, tasks};
+use crate::web::Action;
 
 /// The number of rows of one kind.
 const ROWS_MAX: usize = 5;
@@ -70,21 +71,21 @@ impl InboxPage {
         let (queue, unexplained, erasures, depends_on_link) = tokio::join!(
             Queue::load(&view, &judge),
             models::waiting::unexplained_outcomes(console, &judge),
-            tasks::blocked::rows(console, &view),
+            tasks::unfinished::rows(console, &view),
             people::depends_on_link(console, user),
         );
         let reviews = queue.map(|queue| self.list_reviews(&queue));
         self.add("reviews", reviews);
         self.add("approvals", models::waiting::approvals(console, &judge));
         self.add("outcomes", unexplained);
-        self.add("blocked erasures", erasures);
+        self.add("erasures", erasures);
 
         if depends_on_link {
             self.rows.push(InboxRow {
                 kind: "Access",
                 class: "neutral",
                 text: "You have no token of your own".to_owned(),
-                detail: "Without one, you cannot sign in after the console restarts.".to_owned(),
+                detail: "Without one, you need a new link each time that you sign in.".to_owned(),
                 action: "Get one",
                 url: "/people#own-token".to_owned(),
             });
@@ -104,7 +105,7 @@ impl InboxPage {
     }
 
     fn list_reviews(&mut self, queue: &Queue) -> Vec<InboxRow> {
-        let contents = if Frame::current().may_read_contents() {
+        let contents = if Frame::current().may(Action::ReadContents) {
             "1"
         } else {
             ""

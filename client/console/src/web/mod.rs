@@ -37,22 +37,24 @@ use self::access::session::{Sessions, User};
 use self::page::error::PageError;
 use crate::bucket::recent::Uploader;
 use crate::findings::Monitor;
+use crate::governance::Judge;
 use crate::listener::Listener;
 use crate::replica::store::ReplicaMismatch;
 use crate::replica::{CheckResult, Rechecker, Replica};
 use crate::sql::{Engine, Limits};
+pub(crate) use access::action::Action;
 pub(crate) use access::link;
 pub(crate) use access::oidc::Provider;
 pub(crate) use page::base_path::BasePath;
 pub(crate) use tasks::OutsideArgs;
 
-/// Security headers for every response. Pages load nothing from other origins, and the only scripts
-/// are `detect-zone.html` and `review-keys.html`.
+/// Security headers for every response. Pages load nothing from other origins, and the only script
+/// is `detect-zone.html`.
 const HEADERS: [(HeaderName, &str); 5] = [
     (
         header::CONTENT_SECURITY_POLICY,
         "default-src 'none'; style-src 'self'; img-src data:; form-action 'self'; frame-ancestors 'none'; base-uri 'none'; \
-         script-src 'sha256-Z0fdmvrI7kc4GLz+3xRF2dBs18nxcHRZXZ0C25xGhhc=' 'sha256-mWRGFL/zsjfSD1I8C6ZfWoyw9Jse+GVXgu2mxy9xNNM='",
+         script-src 'sha256-Z0fdmvrI7kc4GLz+3xRF2dBs18nxcHRZXZ0C25xGhhc='",
     ),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (header::REFERRER_POLICY, "same-origin"),
@@ -156,7 +158,14 @@ pub(crate) async fn serve(
         access::session::adopt_link_token(&console, path).await?;
         let named = console.folder.join(people::NAMED_TOKEN);
         if named.exists() {
+            let unnamed = console.link_client.lock().clone();
             access::session::adopt_link_token(&console, &named).await?;
+            let named = console.link_client.lock().clone();
+            if let Some((unnamed, named)) = unnamed.zip(named)
+                && let Err(error) = people::mark_taken_name(&unnamed, &named).await
+            {
+                tracing::warn!("cannot record that the administrator has two names: {error:#}");
+            }
         }
     }
 
@@ -300,6 +309,11 @@ impl Console {
     /// Returns the approvers of the settings, or else of the file.
     fn approvers(&self) -> anyhow::Result<Vec<String>> {
         crate::governance::approvers(&*self.replica.settings()?, &self.folder)
+    }
+
+    /// Returns the judge of the replica as it is now.
+    fn judge(&self) -> anyhow::Result<Judge> {
+        Judge::load(&self.replica.snapshot()?, &self.folder)
     }
 
     /// Returns why nothing may be destroyed on a schedule now, if the clock is in doubt.

@@ -129,9 +129,9 @@ fn cases_are_listed_once_with_their_verdicts_and_download_as_they_are_filtered()
         page.expect(200, "/cases?rows-filter=REFUS&#38;format=excel");
         assert_eq!(
             user.get("/cases?rows-filter=REFUS&format=excel").await.html,
-            "\u{feff}decision,result,occurred,model,model_version,time,review,governed\r\n\
-             \"=\"\"007\"\"\",refusé,2025-05-14 10:00:00,m,\"=\"\"3.10\"\"\",2025-05-14 10:00:00,\
-             overridden: =yes,no\r\n"
+            "\u{feff}decision,result,occurred,model,model_version,time,review,governed,model_result\r\n\
+             \"=\"\"007\"\"\",'=yes,2025-05-14 10:00:00,m,\"=\"\"3.10\"\"\",2025-05-14 10:00:00,\
+             overridden: =yes,no,refusé\r\n"
         );
         for (path, is_shown) in [("/entries", false), ("/entries?internal=1", true)] {
             assert_eq!(

@@ -25,6 +25,7 @@ use tonic::Status;
 
 pub use crate::sample::bytes_from;
 
+mod access_service;
 mod audit_service;
 mod cache_service;
 mod convert;

@@ -1,5 +1,6 @@
 //! The mock cluster's record service, which searches by one decision or one trace.
 
+use candor_ledger::entry::Body;
 use candor_ledger::rules::{self, Index};
 use candor_proto::record_v1 as wire;
 use candor_proto::record_v1::record_service_server::RecordService;
@@ -15,7 +16,7 @@ impl RecordService for Node {
         rpc: Rpc<wire::FindRequest>,
     ) -> Result<Response<wire::FindResponse>, Status> {
         let rpc = rpc.into_inner();
-        let others = [&rpc.person, &rpc.model, &rpc.actor, &rpc.kind];
+        let others = [&rpc.person, &rpc.model, &rpc.actor];
         let name = match (rpc.decision.is_empty(), rpc.trace_id.is_empty()) {
             _ if others.iter().any(|name| !name.is_empty()) => None,
             (false, true) => Some((Index::Decision, rpc.decision)),
@@ -28,7 +29,10 @@ impl RecordService for Node {
         let size = cluster.sealed_size();
         let found = (0..size).rev().filter(|seq| {
             let entry = cluster.entry(*seq);
-            entry.tenant == TENANT && rules::names(&entry).contains(&name)
+            let has_kind = matches!(&entry.body, Body::RecordAdd(add) if add.kind == rpc.kind);
+            entry.tenant == TENANT
+                && (has_kind || rpc.kind.is_empty())
+                && rules::names(&entry).contains(&name)
         });
         Ok(Response::new(wire::FindResponse {
             entries: found.map(|seq| cluster.proof(seq, size)).collect(),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
+use candor_proto::access_v1::access_service_server::AccessServiceServer;
 use candor_proto::audit_v1::audit_service_server::AuditServiceServer;
 use candor_proto::cache_v1::cache_service_server::CacheServiceServer;
 use candor_proto::record_v1::record_service_server::RecordServiceServer;
@@ -46,7 +47,12 @@ async fn serve_node(cluster: &Shared, follower: Option<Follower>) -> String {
         cluster: cluster.clone(),
         follower: None,
     });
+    let access = AccessServiceServer::new(Node {
+        cluster: cluster.clone(),
+        follower: None,
+    });
     let server = tonic::transport::Server::builder()
+        .add_service(access)
         .add_service(cache)
         .add_service(audit)
         .add_service(records);

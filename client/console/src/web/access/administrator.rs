@@ -1,6 +1,5 @@
-//! Finds out whether the signed-in user may change the settings.
+//! Where the settings are saved, and what an administrator gets with their first approval.
 
-use anyhow::ensure;
 use candor_client::Client;
 use candor_ledger::rules::roles::{NOW, Role, RoleChange};
 use candor_records::settings::Section;
@@ -8,38 +7,15 @@ use candor_records::settings::Section;
 use super::submission::Outcome;
 use crate::retention::minimums::roles;
 use crate::settings::Change;
-use crate::web::Console;
 use crate::web::page::frame::Frame;
 use crate::web::page::status::Status;
+use crate::web::{Action, Console};
 
 impl Console {
-    /// Decides only what a page offers, and where it saves: the nodes enforce the role.
-    pub(in crate::web) async fn may_administer(&self) -> anyhow::Result<bool> {
-        let frame = Frame::current();
-        let Some(caller) = frame.caller().filter(|caller| caller.may("write")) else {
-            return Ok(false);
-        };
-        if caller.may("admin") {
-            return Ok(true);
-        }
-
-        let snapshot = self.replica.snapshot()?;
-        let roles = roles(&self.replica.client, &snapshot).await?;
-        Ok(roles.holds(&caller.actor, Role::Administer, NOW))
-    }
-
-    pub(in crate::web) async fn require_administrator(&self) -> anyhow::Result<()> {
-        ensure!(
-            self.may_administer().await?,
-            "Nothing was changed: this needs an administrator. The page People lists them."
-        );
-        Ok(())
-    }
-
     /// Returns whether anybody can save settings in this console. It then starts no file of its own.
     pub(in crate::web) async fn has_administrator(&self) -> anyhow::Result<bool> {
         let has_link = self.link_client.lock().is_some();
-        if has_link || self.may_administer().await? {
+        if has_link || Frame::current().may(Action::Configure) {
             return Ok(true);
         }
         let roles = roles(&self.replica.client, &self.replica.snapshot()?).await?;

@@ -7,10 +7,12 @@ use axum::routing::{get, post};
 
 use super::Console;
 
+pub(crate) mod action;
 pub(super) mod administrator;
 pub(crate) mod link;
 pub(super) mod membership;
 pub(super) mod oidc;
+pub(super) mod seen;
 pub(super) mod session;
 pub(super) mod submission;
 pub(super) mod time_zone;

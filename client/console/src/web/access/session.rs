@@ -71,11 +71,14 @@ struct SignInPage {
     error: Option<String>,
     /// Whether single sign-on is available.
     has_provider: bool,
+    /// Whether a form was sent here, because its session had ended.
+    is_after_form: bool,
 }
 
 #[derive(Deserialize)]
 pub(in crate::web) struct LinkParams {
     code: Option<String>,
+    unsent: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -120,6 +123,7 @@ pub(in crate::web) async fn sign_in_page(
     let page = SignInPage {
         error,
         has_provider,
+        is_after_form: params.unsent.is_some(),
     };
     Ok(render(&page)?.into_response())
 }
@@ -146,6 +150,7 @@ pub(in crate::web) async fn sign_in(
             let page: PageResult = render(&SignInPage {
                 error: Some(format!("{error:#}")),
                 has_provider: console.provider.is_some(),
+                is_after_form: false,
             });
             Ok((StatusCode::FORBIDDEN, page?).into_response())
         }
@@ -329,7 +334,7 @@ impl User {
         if sha256_parts(&[token.as_bytes()]) == sha256_parts(&[self.form_token.as_bytes()]) {
             return Ok(());
         }
-        let error = "This form is from another session. Reload the page and submit it again.";
+        let error = "Nothing was recorded, because this form is from another session. Reload the page, and send it again.";
         Err(PageError::Status(StatusCode::FORBIDDEN, error.to_owned()))
     }
 }

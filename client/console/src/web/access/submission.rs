@@ -6,20 +6,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
 use askama::Template;
 use axum::Form;
 use axum::extract::{FromRequest, FromRequestParts as _, Request};
 use axum::http::StatusCode;
 use axum::response::Redirect;
-use candor_client::{ChangeOptions, Client, ErrorCode};
+use candor_client::{Client, ErrorCode};
 use candor_ledger::digest::sha256_parts;
-use candor_ledger::entry::Subject;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::OnceCell;
 
+use super::action::{Action, Forbidden};
 use super::session::{User, new_secret};
-use crate::task_log::TASKS_CASE;
 use crate::web::Console;
 use crate::web::page::error::PageError;
 use crate::web::page::form::Fields;
@@ -34,6 +34,9 @@ const LIFETIME: Duration = Duration::from_hours(12);
 /// How long a change waits for the replica, so that the next page shows its effect.
 const REPLICATION_WAIT: Duration = Duration::from_secs(3);
 
+/// How long a change waits for the replica before it is made.
+const TURN_WAIT: Duration = Duration::from_secs(30);
+
 const REPLICATION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A posted form whose sender and token were checked.
@@ -45,17 +48,16 @@ pub(in crate::web) struct Submission {
     pub(in crate::web) key: String,
 }
 
-/// The hidden inputs that every such form has.
-#[derive(Template)]
-#[template(
-    source = r#"<input type="hidden" name="token" value="{{ token }}"><input type="hidden" name="form" value="{{ id }}"><input type="hidden" name="page" value="{{ page }}">"#,
-    ext = "html"
-)]
+/// The start of every such form, before any button.
+#[derive(Clone, Template)]
+#[template(path = "hidden-fields.html")]
 pub(in crate::web) struct HiddenFields {
     token: String,
     id: String,
     /// The page that is shown again if the form is refused.
     page: String,
+    /// The [state](super::seen) that the page shows.
+    seen: Option<String>,
 }
 
 /// The result of a change, shown on the page that follows it.
@@ -68,6 +70,10 @@ pub(in crate::web) struct Outcome {
     pub(in crate::web) details: Vec<(&'static str, Vec<String>)>,
     /// The person whose page shows it. An address cannot say so, because proxies log those.
     pub(in crate::web) person: Option<String>,
+    /// What is left to do, each with its URL.
+    pub(in crate::web) next_steps: Vec<(String, String)>,
+    /// A token, which only the first view of the page shows.
+    pub(in crate::web) token: Option<String>,
 }
 
 /// The URL parameter that names a result.
@@ -88,6 +94,7 @@ struct SubmissionState {
     outcome: OnceCell<Outcome>,
     /// Whether the replica lacked the change when its result was first shown.
     is_behind: AtomicBool,
+    was_shown: AtomicBool,
 }
 
 impl FromRequest<Arc<Console>> for Submission {
@@ -127,19 +134,22 @@ impl FromRequest<Arc<Console>> for Submission {
 }
 
 impl Submission {
-    /// Makes a change once, and redirects to the page that shows its result. The change completes
-    /// even if the browser disconnects. A duplicate waits for it, and repeats it only if it failed.
+    /// Makes a change once if the user may take its action, and redirects to the page that shows its
+    /// result. The change completes even if the browser disconnects. A duplicate waits for it, and
+    /// repeats it only if it failed.
     pub(in crate::web) async fn once(
         &self,
         console: &Arc<Console>,
+        action: Action,
         page: &str,
         change: impl Future<Output = anyhow::Result<Outcome>> + Send + 'static,
     ) -> Result<Redirect, PageError> {
         let submitted = console.submissions.find_or_add(self);
         let console = Arc::clone(console);
         let client = self.user.client.clone();
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(Frame::current().scope(async move {
             let change = async {
+                action.require(&client).await?;
                 let mut outcome = change.await?;
                 if let Some(warning) = client.backup_warning() {
                     outcome.details.push(("Backup", vec![warning.to_owned()]));
@@ -151,12 +161,27 @@ impl Submission {
             let is_behind = !matches!(wait.await, Ok(Ok(())));
             submitted.is_behind.store(is_behind, Ordering::Relaxed);
             anyhow::Ok(())
-        });
+        }));
         task.await?.map_err(explain)?;
 
         let separator = if page.contains('?') { '&' } else { '?' };
         let key = &self.key;
         Ok(Redirect::to(&format!("{page}{separator}done={key}")))
+    }
+}
+
+impl Console {
+    /// Waits until no other change is in progress, and the replica has the earlier ones. Of two users
+    /// who send a form at once, the second then sees what the first has recorded.
+    pub(in crate::web) async fn take_turn(
+        self: &Arc<Self>,
+        client: &Client,
+    ) -> anyhow::Result<tokio::sync::MutexGuard<'_, ()>> {
+        let turn = self.tasks.settings.lock().await;
+        let replicated = wait_for_replica(Arc::clone(self), client.clone());
+        let replicated = tokio::time::timeout(TURN_WAIT, replicated).await;
+        replicated.context("Nothing was recorded, because the console is behind the ledger")??;
+        Ok(turn)
     }
 }
 
@@ -175,67 +200,22 @@ pub(in crate::web) async fn wait_for_replica(
     }
 }
 
-/// Turns a node's refusal of a token into a message for its holder.
-pub(in crate::web) fn explain(error: anyhow::Error) -> PageError {
-    let message = match error.downcast_ref() {
+/// Turns a refusal for want of a right or a role into a message for the user.
+fn explain(error: anyhow::Error) -> PageError {
+    let text = match error.downcast_ref() {
         Some(rejection @ candor_client::Error::Rejected { message, .. })
             if rejection.error_code() == Some(ErrorCode::PermissionDenied) =>
         {
             // A change can take several requests, and this need not have been the first.
-            format!("Your token may not do this: {message}. Any earlier step of it stays in effect")
+            format!(
+                "Your token may not do this: {message}. Any earlier step of it stays in effect. Ask \
+                 an operator for a token with that right, and sign in with it."
+            )
         }
-        _ if error.is::<MissingRight>() => {
-            format!("Your token may not do this, and nothing was changed: {error}")
-        }
+        _ if error.is::<Forbidden>() => format!("Nothing was recorded: {error}"),
         _ => return error.into(),
     };
-
-    let text =
-        format!("{message}. Ask an operator for a token with that right, and sign in with it.");
     PageError::Status(StatusCode::FORBIDDEN, text)
-}
-
-/// The error of an actor that may not erase.
-#[derive(Debug)]
-struct MissingRight(String);
-
-impl fmt::Display for MissingRight {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "this requires the right `write`, which `{}` lacks: an administrator can tick the task on the page People",
-            self.0
-        )
-    }
-}
-
-impl std::error::Error for MissingRight {}
-
-/// Fails unless the client may erase. Call it before any change, because its error says so.
-pub(in crate::web) async fn require_erase_right(client: &Client) -> anyhow::Result<()> {
-    match client.caller().await? {
-        Some(caller) if caller.may("write") => {
-            anyhow::ensure!(
-                client.roles().await?.may_erase(&caller.actor),
-                "Nothing was erased: you were not invited to erase personal data."
-            );
-            Ok(())
-        }
-        Some(caller) => Err(MissingRight(caller.actor).into()),
-        None => try_invalid_erasure(client).await,
-    }
-}
-
-/// A node of release 0.1.0 tells no caller its rights, but checks them before the request. No valid
-/// erasure has an empty reason.
-async fn try_invalid_erasure(client: &Client) -> anyhow::Result<()> {
-    let subject = Subject::Decision(TASKS_CASE.to_owned());
-    let options = ChangeOptions::default();
-    match client.erase(&subject, [0; 32], "", "", options).await {
-        Err(error) if error.error_code() == Some(ErrorCode::InvalidField) => Ok(()),
-        Err(error) => Err(error.into()),
-        Ok(_) => anyhow::bail!("a node accepted an erasure without a reason"),
-    }
 }
 
 impl HiddenFields {
@@ -244,6 +224,15 @@ impl HiddenFields {
             token: user.form_token.clone(),
             id: new_secret(),
             page: Frame::current().here(),
+            seen: None,
+        }
+    }
+
+    /// Returns the fields of a form that applies only to this state of its subject.
+    pub(in crate::web) fn seen(&self, state: impl fmt::Display) -> Self {
+        Self {
+            seen: Some(state.to_string()),
+            ..self.clone()
         }
     }
 }
@@ -255,6 +244,8 @@ impl Outcome {
             text,
             details: Vec::new(),
             person: None,
+            next_steps: Vec::new(),
+            token: None,
         }
     }
 
@@ -276,6 +267,10 @@ impl OutcomeParams {
         }
 
         let mut outcome = submitted.outcome.get().cloned()?;
+        if submitted.was_shown.swap(true, Ordering::Relaxed) && outcome.token.is_some() {
+            let text = "The token was created, and is not shown again.".to_owned();
+            return Some(Outcome::new(Status::Ok, text));
+        }
         if submitted.is_behind.swap(false, Ordering::Relaxed) {
             outcome.text += " The rest of this page may not show that yet: reload it in a moment.";
         }
@@ -297,6 +292,7 @@ impl Submissions {
                     owner: submission.user.form_token.clone(),
                     outcome: OnceCell::new(),
                     is_behind: AtomicBool::new(false),
+                    was_shown: AtomicBool::new(false),
                 })
             });
         Arc::clone(submitted)

@@ -30,7 +30,13 @@ const STORED_TIMEOUT: Duration = Duration::from_millis(200);
 pub(in crate::web) struct CaseRow {
     pub(in crate::web) rating: Rating,
     pub(in crate::web) review: String,
+    /// What the reviews have put in place of the model's result, if they have replaced it.
+    pub(in crate::web) replacement: Option<Replacement>,
 }
+
+/// A reviewer's result. It is `None` after a stop or a reversal.
+#[derive(Debug, PartialEq)]
+pub(in crate::web) struct Replacement(pub(in crate::web) Option<String>);
 
 /// By ID. A case with nothing to judge has no row.
 pub(in crate::web) type CaseRows = HashMap<String, CaseRow>;
@@ -136,7 +142,13 @@ impl Console {
 impl CaseRow {
     fn from_case(case: &Case<'_>, judgement: &Judgement, approvals: &Approvals) -> Self {
         let mut reviews = Vec::new();
+        let mut replacement = None;
         for review in case.final_reviews() {
+            if review.sets_result() {
+                replacement = Some(Replacement(
+                    review.result().map(|result| result.to_string()),
+                ));
+            }
             let after = review.after.as_ref().map(ToString::to_string);
             let text = ReviewText::new(review.action, after.as_deref(), review.is_stated());
             reviews.push(text);
@@ -145,6 +157,7 @@ impl CaseRow {
         Self {
             rating: judgement.rating(),
             review: describe_reviews(case.review_state(approvals), reviews),
+            replacement,
         }
     }
 }
@@ -260,6 +273,8 @@ impl StoredCase {
             ReviewState::Reviewed
         };
 
+        let last_change = final_reviews.iter().rfind(|review| review.sets_result);
+        let replacement = last_change.map(|review| Replacement(review.result.clone()));
         let texts = final_reviews.into_iter().map(|review| {
             let action = review.action.as_deref().and_then(ReviewAction::parse);
             ReviewText::new(action, review.after.as_deref(), review.is_stated)
@@ -267,6 +282,7 @@ impl StoredCase {
         Some(CaseRow {
             rating,
             review: describe_reviews(state, texts.collect()),
+            replacement,
         })
     }
 }

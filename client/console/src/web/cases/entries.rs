@@ -16,6 +16,7 @@ use crate::inventory::{Traits, locate_page};
 use crate::reports::table::Table;
 use crate::sql::seq_condition;
 use crate::sql::window::Source;
+use crate::web::Action;
 use crate::web::Shared;
 use crate::web::access::session::User;
 use crate::web::page::error::{PageResult, render};
@@ -134,7 +135,7 @@ pub(in crate::web) async fn entry(user: User, Query(params): Query<EntryParams>)
         facts.insert(2, ("Occurred", format_time(record.occurred()), None));
         if let Subject::Decision(id) = &entry.subject
             && !record.body.content.is_empty()
-            && Frame::current().may_read_contents()
+            && Frame::current().may(Action::ReadContents)
         {
             let link = format!("{}#turn-{seq}", page_url(id, seq));
             facts.push((

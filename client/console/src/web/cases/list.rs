@@ -11,7 +11,7 @@ use datafusion::arrow::compute::{cast, concat_batches};
 use datafusion::arrow::datatypes::DataType;
 use tokio::task::block_in_place;
 
-use super::case_rows::{CaseRow, CaseRows};
+use super::case_rows::{CaseRow, CaseRows, Replacement};
 use super::case_usage::add_usage_columns;
 use super::first_words;
 use crate::governance::{GOVERNED, Judge, Verdicts};
@@ -22,6 +22,7 @@ use crate::reports::table::{Cell, Table};
 use crate::sql::persons::pseudonyms;
 use crate::sql::window::Source;
 use crate::sql::{number, seq_condition};
+use crate::web::Action;
 use crate::web::access::session::User;
 use crate::web::monitoring::queries::{run_saved, spreadsheet};
 use crate::web::page::error::{PageError, describe_error, render};
@@ -34,6 +35,9 @@ use crate::web::{Console, Shared};
 
 /// The ID of the table.
 const TABLE: &str = "rows";
+
+/// The position of `result` among the columns of the query.
+const RESULT_COLUMN: usize = 1;
 
 /// The newest records from which the list is made, unless it is sorted, searched or downloaded.
 const RECORDS_MAX: u16 = if cfg!(test) { 100 } else { 20_000 };
@@ -145,7 +149,8 @@ pub(in crate::web) async fn page(
     let has_chats = table
         .as_ref()
         .is_ok_and(|table| table.heading.iter().any(|name| name == "turns"));
-    let offers_words = has_chats && frame.may_read_contents() && frame.param("contents").is_empty();
+    let offers_words =
+        has_chats && frame.may(Action::ReadContents) && frame.param("contents").is_empty();
     let mut params = frame.params_except(|_| false);
     params.push(("contents", "1"));
     let page = CasesPage {
@@ -384,6 +389,13 @@ impl CaseSelection {
         let ids: StringArray = table.rows.iter().map(id_of).collect();
         let judged = self.case_rows(console, &ids).await?;
         let cases = || ids.iter().map(|id| judged.get(id?));
+        for (row, case) in table.rows.iter_mut().zip(cases()) {
+            if let Some(Replacement(result)) = case.and_then(|case| case.replacement.as_ref())
+                && let Some(cell) = row.get_mut(RESULT_COLUMN)
+            {
+                *cell = Cell::prose(&describe_replacement(result.as_deref(), &cell.text));
+            }
+        }
         let reviews = cases().map(|case| Cell::text(case.map_or("", |case| &case.review)));
         table.insert_column(2, "review", reviews);
 
@@ -427,6 +439,21 @@ impl CaseSelection {
             let cases = ids.iter().map(|id| judged.get(id?));
             Arc::new(cases.map(|case| case.map(value)).collect::<StringArray>())
         };
+        let predicted = cast(rows.column(RESULT_COLUMN), &DataType::Utf8)?;
+        let results = ids
+            .iter()
+            .zip(predicted.as_string::<i32>())
+            .map(
+                |(id, predicted)| match id.and_then(|id| judged.get(id)?.replacement.as_ref()) {
+                    Some(Replacement(result)) => result.as_deref(),
+                    None => predicted,
+                },
+            );
+        let mut columns = rows.columns().to_vec();
+        if let Some(column) = columns.get_mut(RESULT_COLUMN) {
+            *column = Arc::new(results.collect::<StringArray>());
+        }
+
         let names = rows
             .schema_ref()
             .fields()
@@ -435,8 +462,9 @@ impl CaseSelection {
         let added = [
             ("review", column(|case| &case.review)),
             ("governed", column(|case| case.rating.name())),
+            ("model_result", predicted),
         ];
-        let columns = names.zip(rows.columns().iter().cloned()).chain(added);
+        let columns = names.zip(columns).chain(added);
         Ok(RecordBatch::try_from_iter(columns)?)
     }
 
@@ -445,6 +473,15 @@ impl CaseSelection {
         let snapshot = &self.view.snapshot;
         console.case_rows(snapshot, &self.judge, ids).await
     }
+}
+
+/// Keeps the model's result in view, because the list is sorted and filtered by it.
+fn describe_replacement(result: Option<&str>, predicted: &str) -> String {
+    let result = result.unwrap_or("none");
+    if predicted.is_empty() || predicted == result {
+        return result.to_owned();
+    }
+    format!("{result} (the model: {predicted})")
 }
 
 fn concatenate(batches: &[RecordBatch]) -> anyhow::Result<RecordBatch> {

@@ -14,15 +14,19 @@ use parking_lot::Mutex;
 
 use super::case::consequence::CaseJudge;
 use crate::governance::Judge;
-use crate::sql::{number, seq_condition};
+use crate::sql::seq_condition;
+use crate::web::Action;
 use crate::web::Shared;
 use crate::web::access::session::User;
 use crate::web::page::error::PageError;
 use crate::web::page::frame::{Frame, url};
 use crate::web::page::view::View;
 
-/// The most urgent decisions that are looked at.
+/// The most urgent cases that are looked at.
 const SEARCHED_MAX: usize = 100;
+
+/// The waiting decisions and calls that are traced to their cases at a time.
+const TRACED_AT_ONCE: usize = 500;
 
 /// For this long, a case that was opened for one reviewer is not offered to another.
 const CLAIM_LIFETIME: Duration = Duration::from_mins(10);
@@ -34,7 +38,7 @@ const TURNS: usize = 16;
 #[derive(Default)]
 pub(in crate::web) struct Queue {
     pub(in crate::web) cases: Vec<WaitingCase>,
-    /// Whether more decisions wait than were looked at.
+    /// Whether more cases wait than were looked at.
     pub(in crate::web) is_cut: bool,
 }
 
@@ -57,11 +61,14 @@ impl Queue {
     /// Leaves out the cases in which the current user's review would be a violation.
     pub(in crate::web) async fn load(view: &View, judge: &Judge) -> anyhow::Result<Self> {
         let frame = Frame::current();
-        if !frame.may_review() {
+        if !frame.may(Action::Review) {
             return Ok(Self::default());
         }
 
-        let ids = most_urgent(view).await?;
+        let mut ids = most_urgent(view).await?;
+        let is_cut = ids.len() > SEARCHED_MAX;
+        ids.truncate(SEARCHED_MAX);
+
         let mut waiting = HashMap::new();
         let add = |id: &str, entries: &[&Entry], _| {
             let case = CaseJudge::stored(entries, judge, &view.snapshot);
@@ -72,17 +79,35 @@ impl Queue {
         let searched: HashSet<_> = ids.iter().cloned().collect();
         judge.judge_in_order(&view.snapshot, searched, add).await?;
 
-        let sql = "SELECT COUNT(*) AS total FROM required_reviews WHERE is_waiting";
-        let total = number(&view.tables.query(sql, Vec::new(), None).await?, "total")?;
         Ok(Self {
             cases: ids.iter().filter_map(|id| waiting.remove(id)).collect(),
-            is_cut: total > Some(SEARCHED_MAX.try_into()?),
+            is_cut,
         })
     }
 }
 
-/// Returns the case of each of the most urgent decisions and calls.
+/// Returns each waiting case once, most urgent first, until it has more than [`SEARCHED_MAX`].
 async fn most_urgent(view: &View) -> anyhow::Result<Vec<String>> {
+    let mut ids = Vec::new();
+    let mut known = HashSet::new();
+    for offset in (0..).step_by(TRACED_AT_ONCE) {
+        let cases = cases_of_waiting(view, offset).await?;
+        let is_last = cases.len() < TRACED_AT_ONCE;
+        ids.extend(
+            cases
+                .into_iter()
+                .flatten()
+                .filter(|id| known.insert(id.clone())),
+        );
+        if is_last || ids.len() > SEARCHED_MAX {
+            break;
+        }
+    }
+    Ok(ids)
+}
+
+/// Returns the case of each waiting decision and call on one page of them.
+async fn cases_of_waiting(view: &View, offset: usize) -> anyhow::Result<Vec<Option<String>>> {
     let mut seqs: Vec<u64> = Vec::new();
     let add = |[seq]: [Option<&str>; 1]| {
         seqs.push(seq.unwrap_or_default().parse()?);
@@ -90,7 +115,7 @@ async fn most_urgent(view: &View) -> anyhow::Result<Vec<String>> {
     };
     let sql = format!(
         "SELECT seq FROM required_reviews WHERE is_waiting
-         ORDER BY due NULLS LAST, occurred, seq LIMIT {SEARCHED_MAX}"
+         ORDER BY due NULLS LAST, occurred, seq LIMIT {TRACED_AT_ONCE} OFFSET {offset}"
     );
     view.tables.each_row(&sql, Vec::new(), add).await?;
     if seqs.is_empty() {
@@ -111,7 +136,7 @@ async fn most_urgent(view: &View) -> anyhow::Result<Vec<String>> {
         Ok(())
     };
     view.tables.each_row(&sql, Vec::new(), add).await?;
-    Ok(seqs.iter().filter_map(|seq| cases.remove(seq)?).collect())
+    Ok(seqs.iter().map(|seq| cases.remove(seq)?).collect())
 }
 
 impl WaitingCase {

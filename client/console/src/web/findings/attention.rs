@@ -2,6 +2,7 @@
 
 use askama::Template;
 use candor_ledger::escape::escaped;
+use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::NOW;
 use candor_ledger::time::Micros;
 use candor_records::findings::Kind;
@@ -9,6 +10,7 @@ use candor_records::names;
 
 use crate::findings::{Disposition, Facts, FindingStatus, FindingStore};
 use crate::monitoring::saved::SavedAnalysis;
+use crate::web::Action;
 use crate::web::Console;
 use crate::web::access::session::User;
 use crate::web::access::submission::HiddenFields;
@@ -36,17 +38,22 @@ pub(in crate::web) struct FindingItem {
     /// How it was closed.
     pub(in crate::web) closing: Option<String>,
     pub(in crate::web) basis: String,
+    /// The entry of its latest step.
+    pub(in crate::web) last_step: Seq,
+    /// Whether it is open, and the user's step would close it.
+    pub(in crate::web) may_close: bool,
     /// The chat, while strays outside it wait to be filed or dismissed.
     pub(in crate::web) stray_chat: Option<String>,
 }
 
 /// The findings on one case.
-#[derive(Default, Template)]
+#[derive(Template)]
 #[template(path = "findings/case.html")]
 pub(in crate::web) struct CaseFindings {
     items: Vec<FindingItem>,
-    /// The hidden fields of a form, as HTML.
-    guard: String,
+    guard: HiddenFields,
+    /// Whether the user's own review of the case would count, as the copy of a stray is one.
+    may_file: bool,
 }
 
 /// What keeps findings from being raised or delivered.
@@ -134,7 +141,8 @@ pub(in crate::web) fn model_url(facts: &Facts) -> String {
 }
 
 impl FindingItem {
-    pub(in crate::web) fn from_status(status: FindingStatus<'_>) -> Self {
+    pub(in crate::web) fn new(status: FindingStatus<'_>, store: &FindingStore) -> Self {
+        let frame = Frame::current();
         let facts = &status.finding.facts;
         let state = status.state();
         let closing = status
@@ -166,10 +174,11 @@ impl FindingItem {
                 .as_ref()
                 .map(|id| (escape_text(id), url("/case", &[("id", id)]))),
             model: facts.model_version().as_deref().map(escape_text),
-            owner: status
-                .lifecycle
-                .owner
-                .map(|owner| Frame::current().person(owner)),
+            owner: status.lifecycle.owner.map(|owner| frame.person(owner)),
+            last_step: status.steps.last().map(|step| step.seq).unwrap_or_default(),
+            may_close: closing.is_none()
+                && frame.may(Action::Resolve)
+                && store.may_close(frame.actor(), NOW, facts),
             found: format_time(Micros(status.finding.found)),
             closing,
             basis: facts.basis.clone(),
@@ -183,18 +192,24 @@ impl FindingItem {
 }
 
 impl Console {
-    pub(in crate::web) async fn case_findings(&self, user: &User, case: &str) -> CaseFindings {
+    pub(in crate::web) async fn case_findings(
+        &self,
+        user: &User,
+        case: &str,
+        may_file: bool,
+    ) -> CaseFindings {
         self.update_findings_briefly().await;
         let store = self.monitor.store();
         let findings = [Kind::Violation, Kind::Gap, Kind::TrialUsed, Kind::ReviewDue]
             .map(|kind| store.find_by_case(kind, case));
         CaseFindings {
-            guard: HiddenFields::new(user).to_string(),
+            guard: HiddenFields::new(user),
+            may_file,
             items: [store.find_shared(case)]
                 .into_iter()
                 .chain(findings)
                 .flatten()
-                .map(FindingItem::from_status)
+                .map(|status| FindingItem::new(status, &store))
                 .collect(),
         }
     }
@@ -255,8 +270,8 @@ impl Console {
             let facts = &status.finding.facts;
             match status.lifecycle.owner {
                 Some(owner) => owner == frame.actor(),
-                None if facts.is_on_chat_strays() => frame.may_append(),
-                None => frame.may_resolve() && store.may_close(frame.actor(), NOW, facts),
+                None if facts.is_on_chat_strays() && frame.may(Action::Review) => true,
+                None => frame.may(Action::Resolve) && store.may_close(frame.actor(), NOW, facts),
             }
         };
 
@@ -280,7 +295,7 @@ impl Console {
             kinds: kinds.collect(),
             items: ranked
                 .into_iter()
-                .map(|(_, status)| FindingItem::from_status(*status))
+                .map(|(_, status)| FindingItem::new(*status, &store))
                 .collect(),
             problems,
             has_webhook,

@@ -1,5 +1,6 @@
 //! The page of one finding, and the form that gives findings an owner, a note or a resolution.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::anyhow;
@@ -8,13 +9,14 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Redirect;
 use candor_client::Client;
-use candor_ledger::rules::roles::NOW;
 use candor_ledger::time::Micros;
-use candor_records::findings::{Action, Cause, Kind, NOTE_ROLE, Remedy, Step};
+use candor_records::findings::{Action as StepAction, Cause, Kind, NOTE_ROLE, Remedy, Step};
 
 use super::attention::{FindingItem, escape_text, model_url};
 use crate::findings::steps::{self, NOTE_MAX, StepDraft};
 use crate::findings::{Facts, FindingStatus, FindingStore};
+use crate::web::Action;
+use crate::web::access::seen::stale;
 use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
 use crate::web::page::error::{PageError, PageResult, describe_cause, render};
@@ -23,10 +25,8 @@ use crate::web::page::frame::{Frame, url};
 use crate::web::page::listing::ROWS_FULL_PAGE;
 use crate::web::page::status::Status;
 use crate::web::page::unit::format_time;
+use crate::web::people::members;
 use crate::web::{Console, Shared};
-
-/// The most characters of an owner's name.
-const OWNER_MAX: usize = 100;
 
 /// The most findings that one form changes, and the most steps that a page lists.
 const COUNT_MAX: usize = 100;
@@ -42,7 +42,6 @@ struct FindingPage {
     history: Vec<HistoryItem>,
     has_unread_notes: bool,
     form: StepForm,
-    guard: HiddenFields,
     outcome: Option<Outcome>,
     as_of: String,
 }
@@ -70,6 +69,8 @@ pub(in crate::web) struct StepForm {
     guard: HiddenFields,
     may_close: bool,
     may_reopen: bool,
+    /// The actors who can work on a finding.
+    owners: Vec<String>,
 }
 
 impl CaseList {
@@ -93,19 +94,29 @@ impl CaseList {
 
 impl StepForm {
     /// Offers what applies to findings that are closed, open, or both.
-    pub(in crate::web) fn new(console: &Console, user: &User, items: &[FindingItem]) -> Self {
-        let closed = items.iter().filter(|item| item.closing.is_some()).count();
-        let frame = Frame::current();
-        let store = console.monitor.store();
-        let open = items.iter().filter(|item| item.closing.is_none());
-        let mut open = open.filter_map(|item| store.find(&item.id));
+    pub(in crate::web) async fn new(console: &Console, user: &User, items: &[FindingItem]) -> Self {
+        // A finding can be read and closed while the nodes do not list their tokens.
+        let owners = owners(console, &user.client).await.unwrap_or_default();
+        let seen = items.iter().map(|item| item.last_step).max();
         Self {
-            guard: HiddenFields::new(user),
-            may_close: frame.may_write()
-                && open.any(|status| store.may_close(frame.actor(), NOW, &status.finding.facts)),
-            may_reopen: closed > 0,
+            guard: HiddenFields::new(user).seen(seen.unwrap_or_default()),
+            may_close: items.iter().any(|item| item.may_close),
+            may_reopen: items.iter().any(|item| item.closing.is_some()),
+            owners,
         }
     }
+}
+
+async fn owners(console: &Console, client: &Client) -> anyhow::Result<Vec<String>> {
+    let frame = Frame::current();
+    let mut members = members(console, client).await?;
+    members
+        .retain(|member| !member.is_program() && member.is_allowed(&frame, Action::ManageFinding));
+
+    let mut owners: BTreeSet<_> = members.into_iter().map(|member| member.actor).collect();
+    // The printed link can sign in the console's own actor.
+    owners.insert(frame.actor().to_owned());
+    Ok(owners.into_iter().collect())
 }
 
 pub(in crate::web) async fn page(
@@ -131,12 +142,11 @@ pub(in crate::web) async fn page(
         let history = newest.map(|step| HistoryItem {
             step: step.clone(),
             time: format_time(step.time),
-            is_counted: !step.action.closes()
-                || store.may_close(&step.actor, step.seq, &status.finding.facts),
+            is_counted: store.counts(step, &status.finding.facts),
             note: None,
         });
         (
-            FindingItem::from_status(status),
+            FindingItem::new(status, &store),
             cause_link(&status.finding.facts),
             CaseList::new(&store, &status.finding.facts.id, &frame),
             remarks(status),
@@ -152,8 +162,7 @@ pub(in crate::web) async fn page(
     }
 
     render(&FindingPage {
-        form: StepForm::new(&console, &user, std::slice::from_ref(&item)),
-        guard: HiddenFields::new(&user),
+        form: StepForm::new(&console, &user, std::slice::from_ref(&item)).await,
         has_unread_notes: !shows_notes && history.iter().any(|event| event.step.has_note),
         outcome: done.outcome(&console, &user),
         as_of: console
@@ -235,11 +244,22 @@ pub(in crate::web) async fn change(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    console.update_findings_briefly().await;
     let form = submission.fields.clone();
     let client = submission.user.client.clone();
     let drafts = parse_steps(&form)?;
     let actor = Frame::current().actor().to_owned();
+
+    if let Some(owner) = form.optional("owner")
+        && !owners(&console, &client).await?.contains(&owner)
+    {
+        return Err(invalid("owner", "Choose somebody who may work on findings.").into());
+    }
+    let closes = drafts.iter().any(|draft| draft.action.closes());
+    let action = if closes {
+        Action::Resolve
+    } else {
+        Action::ManageFinding
+    };
 
     let page = match form.get("id") {
         "" => {
@@ -250,8 +270,10 @@ pub(in crate::web) async fn change(
     };
     let shared = Arc::clone(&console);
     let change = async move {
+        let _turn = shared.take_turn(&client).await?;
+        shared.update_findings().await;
         let findings = selected_findings(&shared, &form)?;
-        if drafts.iter().any(|draft| draft.action.closes()) {
+        if closes {
             let store = shared.monitor.store();
             for facts in &findings {
                 store.require_may_close(&actor, facts)?;
@@ -266,18 +288,25 @@ pub(in crate::web) async fn change(
         let pairs: Vec<_> = pairs.collect();
         summarize_results(steps::record(&client, &pairs).await?)
     };
-    submission.once(&console, &page, change).await
+    submission.once(&console, action, &page, change).await
 }
 
 /// Returns the findings that the form names, unless one has changed since its page was shown.
 fn selected_findings(console: &Console, form: &Fields) -> anyhow::Result<Vec<Facts>> {
     let store = console.monitor.store();
-    let mut findings: Vec<_> = store
+    let mut findings = Vec::new();
+    for status in store
         .all()
-        .map(|status| &status.finding.facts)
-        .filter(|facts| form.has(&facts.id))
-        .cloned()
-        .collect();
+        .filter(|status| form.has(&status.finding.facts.id))
+    {
+        if let Some(step) = status.steps.last() {
+            form.require_seen_entry(
+                step.seq,
+                "the finding, on which somebody has recorded a step,",
+            )?;
+        }
+        findings.push(status.finding.facts.clone());
+    }
     anyhow::ensure!(!findings.is_empty(), "Select at least one finding.");
     anyhow::ensure!(
         findings.len() <= COUNT_MAX,
@@ -293,10 +322,9 @@ fn selected_findings(console: &Console, form: &Fields) -> anyhow::Result<Vec<Fac
         {
             seen.clone_into(&mut facts.basis);
         }
-        anyhow::ensure!(
-            seen == Some(&facts.basis),
-            "A finding has changed since you loaded the page, and nothing was recorded. Read it again."
-        );
+        if seen != Some(&facts.basis) {
+            return Err(stale("what was found"));
+        }
     }
     Ok(findings)
 }
@@ -306,16 +334,6 @@ fn parse_steps(form: &Fields) -> anyhow::Result<Vec<StepDraft>> {
     let owner = form.optional("owner");
     let note = form.optional("note");
     let choice = form.get("step");
-    if owner
-        .as_ref()
-        .is_some_and(|name| name.chars().count() > OWNER_MAX || escape_text(name) != *name)
-    {
-        return Err(invalid(
-            "owner",
-            format!("Enter a name of at most {OWNER_MAX} ordinary characters."),
-        ));
-    }
-
     if note
         .as_ref()
         .is_some_and(|text| text.chars().count() > NOTE_MAX)
@@ -328,16 +346,16 @@ fn parse_steps(form: &Fields) -> anyhow::Result<Vec<StepDraft>> {
 
     let remedy = Remedy::named(choice);
     let action = match choice {
-        _ if remedy.is_some() => Some(Action::Resolve),
-        "accept" => Some(Action::Accept),
-        "reopen" => Some(Action::Reopen),
-        "" if note.is_some() => Some(Action::Note),
+        _ if remedy.is_some() => Some(StepAction::Resolve),
+        "accept" => Some(StepAction::Accept),
+        "reopen" => Some(StepAction::Reopen),
+        "" if note.is_some() => Some(StepAction::Note),
         // The form only assigns an owner.
         "" if owner.is_some() => None,
         _ => {
             return Err(invalid(
                 "step",
-                "Choose what to do, or enter an owner or a note.",
+                "Choose what to do or an owner, or enter a note.",
             ));
         }
     };
@@ -349,7 +367,7 @@ fn parse_steps(form: &Fields) -> anyhow::Result<Vec<StepDraft>> {
     }
 
     let assigned = owner.map(|owner| StepDraft {
-        action: Action::Assign,
+        action: StepAction::Assign,
         owner: Some(owner),
         remedy: None,
         note: None,
@@ -386,7 +404,10 @@ pub(super) fn summarize_results(
         1 => format!("entry {}", last.seq),
         count => format!("{count} entries, up to entry {}", last.seq),
     };
-    let text = format!("Recorded in {place}, by {}.", escape_text(&last.actor));
+    let text = format!(
+        "Recorded in {place}, by {}.",
+        Frame::current().person(&last.actor)
+    );
     Ok(match errors.first() {
         None => Outcome::new(Status::Ok, text),
         Some(error) => Outcome::new(

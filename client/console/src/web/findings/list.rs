@@ -58,7 +58,7 @@ pub(in crate::web) async fn page(
     let invitation = Invitation::new(&console.monitor.store());
     render(&FindingsPage {
         invitation,
-        form: StepForm::new(&console, &user, &list.items),
+        form: StepForm::new(&console, &user, &list.items).await,
         list,
         outcome: done.outcome(&console, &user),
         problems: console.problems(),
@@ -119,7 +119,9 @@ impl FindingList {
         Self {
             state,
             states: states.into(),
-            items: on_page.copied().map(FindingItem::from_status).collect(),
+            items: on_page
+                .map(|status| FindingItem::new(*status, &store))
+                .collect(),
             select_all: link(state, &page.to_string()) + "&select=all",
             // A form that was refused keeps the ticks that were sent.
             selects_all: frame.param("select") == "all" && !frame.form("/findings").is_refused(),

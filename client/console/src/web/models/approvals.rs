@@ -14,6 +14,7 @@ use candor_runtime::now;
 use super::escape_text;
 use super::terms::Proposal;
 use crate::governance::Judge;
+use crate::web::page::frame::Frame;
 use crate::web::page::unit::format_time;
 
 pub(super) struct Approval {
@@ -116,8 +117,19 @@ impl Approval {
         !self.is_withdrawn && (1..*required).contains(&actors.len())
     }
 
-    pub(super) fn is_signed_by(&self, actor: &str) -> bool {
-        self.signatures.actors.iter().any(|signer| signer == actor)
+    pub(super) fn is_signed_by_user(&self) -> bool {
+        let frame = Frame::current();
+        let mut signers = self.signatures.actors.iter().chain([&self.actor]);
+        signers.any(|signer| frame.is_user(signer))
+    }
+
+    /// Names everybody whose approval of these terms counts, or else whoever recorded them.
+    pub(super) fn signers(&self) -> String {
+        let frame = Frame::current();
+        match self.signatures.actors.as_slice() {
+            [] => frame.person(&self.actor),
+            actors => frame.persons(actors),
+        }
     }
 
     fn category(&self) -> Option<&str> {
@@ -127,22 +139,25 @@ impl Approval {
     /// `events` are in the order in which they occurred, and this approval is the one at `index`.
     fn find_problems(&mut self, events: &[Record<'_>], index: usize, model: &Model, judge: &Judge) {
         let mut problems = Vec::new();
+        let approvals = &judge.models.approvals;
         for event in events.iter().skip(index) {
             let name = match event.get(field::MODEL_EVENT) {
                 Some(ModelEvent::Retired) => "retired",
                 Some(ModelEvent::Rollback) => "rolled back",
                 _ => continue,
             };
+            if approvals.is_void(model, event.entry.seq) {
+                continue;
+            }
             let time = format_time(event.occurred());
             problems.push((name, format!("The version was {name} on {time}.")));
         }
         self.is_withdrawn = !problems.is_empty();
 
-        let approvals = &judge.models.approvals;
         self.signatures = approvals.signatures(model, self.seq, &judge.approvers);
         if self.is_incomplete() {
             let required = self.signatures.required;
-            let actors = escape_text(&self.signatures.actors.join(", "));
+            let actors = self.signers();
             let text = format!("These terms need {required} approvers. So far: {actors}.");
             problems.push(("awaiting an approver", text));
         }
@@ -170,7 +185,10 @@ impl Approval {
         }
 
         if !judge.accepts(&self.actor, self.seq) {
-            let text = format!("{} was not named as an approver.", self.actor);
+            let text = format!(
+                "{} was not named as an approver.",
+                Frame::current().person(&self.actor)
+            );
             problems.push(("approver not listed", text));
         }
 

@@ -3,24 +3,31 @@
 use anyhow::Context as _;
 use axum::extract::{Query, State};
 use axum::response::{Redirect, Response};
-use candor_client::{ChangeOptions, NewRecord};
+use candor_client::{ChangeOptions, Client, NewRecord};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_records::mandate::{DOCUMENT_KINDS, DOCUMENT_ROLE, Document, document_title};
-use candor_records::schema::{ModelEvent, RecordFields, RecordKind, field};
+use candor_records::privacy;
+use candor_records::schema::{Field, ModelEvent, RecordFields, RecordKind, Text, field};
 use serde::Deserialize;
 
 use super::{escape_text, version_in_form};
+use crate::web::Action;
 use crate::web::Shared;
 use crate::web::access::session::User;
 use crate::web::access::submission::{Outcome, Submission};
 use crate::web::monitoring::queries::file;
 use crate::web::page::error::PageError;
 use crate::web::page::form::{Fields, invalid};
+use crate::web::page::frame::Frame;
 use crate::web::page::status::Status;
 use crate::web::page::unit::format_time;
 use crate::web::page::upload::{FIELD, FILE_MIB_MAX, Upload};
+
+/// A title with more words than the schema's own field keeps permanently. The form says that a title
+/// is permanent, which a program's writer may not expect.
+const LONG_TITLE: Field<Text> = Field::new("candor_title");
 
 const UNKNOWN_TYPE: &str = "application/octet-stream";
 
@@ -95,7 +102,12 @@ impl Edition {
         let entry = document.record.entry;
         Self {
             seq: entry.seq,
-            title: escape_text(document.title.unwrap_or_default()),
+            title: escape_text(
+                document
+                    .title
+                    .or(document.record.get(LONG_TITLE))
+                    .unwrap_or_default(),
+            ),
             recorded: format_time(entry.time),
             actor: entry.actor.clone(),
             url: document
@@ -118,17 +130,47 @@ pub(super) async fn add(
     mut submission: Submission,
 ) -> Result<Redirect, PageError> {
     let (subject, page) = version_in_form(&submission.fields)?;
-    let record = document_record(subject, &submission.fields, submission.upload.take())?;
+    let mut record = document_record(subject, &submission.fields, submission.upload.take())?;
     let client = submission.user.client.clone();
+    let client = client.with_permanent_fields(&[LONG_TITLE.name().to_owned()]);
+    keep_typed_texts(&mut record, &submission.fields, &client)?;
 
     let change = async move {
         let entry = client.add_record(record, ChangeOptions::default()).await?;
         let seq = entry.seq();
-        let actor = &entry.entry.actor;
+        let actor = Frame::current().person(&entry.entry.actor);
         let text = format!("The document is recorded in entry {seq}, under the name {actor}.");
         Ok(Outcome::new(Status::Ok, text))
     };
-    submission.once(&console, &page, change).await
+    submission
+        .once(&console, Action::AddDocument, &page, change)
+        .await
+}
+
+/// Makes sure that the title and the address become permanent, as the form has said.
+fn keep_typed_texts(record: &mut NewRecord, form: &Fields, client: &Client) -> anyhow::Result<()> {
+    let permanent = client.ledger_fields(record);
+    if form.optional("url").is_some() && field::DOCUMENT_URL.read(&permanent).is_none() {
+        let message = "This address cannot be permanent: it has a space or personal data, or more \
+                       than 200 characters.";
+        return Err(invalid("url", message));
+    }
+
+    if let Some(title) = form.optional("title")
+        && field::DOCUMENT_TITLE.read(&permanent).is_none()
+    {
+        record
+            .record
+            .insert(LONG_TITLE.name().to_owned(), title.as_str().into());
+        if privacy::is_personal_text(&title)
+            || LONG_TITLE.read(&client.ledger_fields(record)).is_none()
+        {
+            let message =
+                "The title becomes permanent, so it must be one line without personal data.";
+            return Err(invalid("title", message));
+        }
+    }
+    Ok(())
 }
 
 fn document_record(

@@ -14,6 +14,7 @@ use candor_records::names;
 use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray, UInt64Array};
 
 mod approvals;
+mod approving;
 mod documents;
 mod draft;
 mod outcomes;
@@ -62,10 +63,10 @@ pub(super) fn routes() -> Router<Arc<Console>> {
         .route("/models", get(list))
         .route("/model", get(version::page))
         .route("/model/draft", post(draft::save))
-        .route("/model/approve", post(draft::approve))
+        .route("/model/approve", post(approving::approve))
         .route("/model/outcomes", post(outcomes::record))
         .route("/model/withdraw", post(withdrawal::record))
-        .route("/model/countersign", post(draft::countersign))
+        .route("/model/countersign", post(approving::countersign))
         .route("/model/discard", post(draft::discard))
         .route(
             "/model/document",
@@ -86,7 +87,7 @@ async fn list(State(console): Shared, _: User) -> PageResult {
         view.table("without-approval").await.map(Some)
     };
     let (versions, figures, choices, unapproved, changes) = tokio::try_join!(
-        versions_table(&view, &judge),
+        versions_table(&console, &view, &judge),
         Figures::load(&view, &frame.range),
         view.filter.choices(&view.tables),
         unapproved,
@@ -104,15 +105,22 @@ async fn list(State(console): Shared, _: User) -> PageResult {
 }
 
 /// Lists each model version with the state of its approval and its uses in the time range.
-async fn versions_table(view: &View, judge: &Judge) -> anyhow::Result<Table> {
+async fn versions_table(console: &Console, view: &View, judge: &Judge) -> anyhow::Result<Table> {
     let lifecycles = lifecycles(&view.tables, &view.filter.model).await?;
+    let mut drafted = Vec::new();
+    for (subject, _) in draft::MandateDraft::all(&console.folder)? {
+        let wanted = &view.filter.model;
+        if let Subject::Model(Model { name, version }) = subject
+            && (wanted.is_empty() || *wanted == name || names::name(wanted) == name)
+        {
+            drafted.push((name, version));
+        }
+    }
+
     let mut uses = BTreeMap::new();
     if view.filter.environment.is_empty() {
-        uses.extend(
-            lifecycles
-                .keys()
-                .map(|version| (version.clone(), UseCounts::default())),
-        );
+        let versions = lifecycles.keys().chain(&drafted);
+        uses.extend(versions.map(|version| (version.clone(), UseCounts::default())));
     }
 
     let period = Frame::current().range.period();

@@ -7,13 +7,16 @@ use anyhow::ensure;
 use axum::extract::State;
 use axum::response::Redirect;
 use candor_client::{ChangeOptions, NewRecord};
+use candor_ledger::ids::Seq;
 use candor_records::mandate::Vocabulary;
+use candor_records::names;
 use candor_records::schema::field;
 
-use super::draft::require_approver;
+use super::approving::require_listed;
 use super::recent::KnownValues;
 use super::version_in_form;
 use crate::governance::Judge;
+use crate::web::Action;
 use crate::web::Shared;
 use crate::web::access::submission::{Outcome, Submission};
 use crate::web::page::error::PageError;
@@ -60,13 +63,20 @@ pub(super) fn rows(judge: &Judge, model: &str, known: &KnownValues) -> Vec<Outco
     rows.into_values().collect()
 }
 
+/// Returns what an approver must have seen of a model's vocabulary: its newest statement.
+pub(super) fn vocabulary_state(judge: &Judge, model: &str) -> Seq {
+    let meanings = judge.models.approvals.vocabulary(model, &judge.approvers);
+    let newest = meanings.iter().map(|meaning| meaning.seq).max();
+    newest.unwrap_or_default()
+}
+
 pub(super) async fn record(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let form = &submission.fields;
+    let form = submission.fields.clone();
     let client = submission.user.client.clone();
-    let (subject, page) = version_in_form(form)?;
+    let (subject, page) = version_in_form(&form)?;
     if form.get("confirmed") != "yes" {
         return Err(invalid("confirmed", "Confirm that the outcomes mean this.").into());
     }
@@ -92,10 +102,15 @@ pub(super) async fn record(
                 .is_some(),
             "Prose or personal data cannot be permanent, so nothing was recorded."
         );
-        require_approver(&shared, &client).await?;
+        let _turn = shared.take_turn(&client).await?;
+        let state = vocabulary_state(&shared.judge()?, &names::name(form.get("name")));
+        form.require_seen(state, "the meaning of an outcome")?;
+        require_listed(&shared, &client).await?;
         client.add_record(record, ChangeOptions::default()).await?;
         let text = "The meanings are recorded. They hold for every version of this model.";
         Ok(Outcome::new(Status::Ok, text.to_owned()))
     };
-    submission.once(&console, &page, change).await
+    submission
+        .once(&console, Action::Approve, &page, change)
+        .await
 }

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use askama::Template;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
-use candor_ledger::entry::{Entry, Model};
+use candor_ledger::entry::{Entry, Model, Subject};
+use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::GATEWAY;
 use candor_records::mandate::{DOCUMENT_KINDS, Document, Mandate, Preview, Rating};
 use candor_records::names;
@@ -17,7 +18,7 @@ use super::draft::{self, MandateDraft};
 use super::outcomes::{self, OutcomeRow};
 use super::recent::{self, KnownValues};
 use super::terms::{MAPPED_OUTCOME, Proposal, result_input, split_list};
-use super::{escape_text, lifecycles, model_subject, version_url};
+use super::{approving, escape_text, lifecycles, model_subject, version_url, waiting};
 use crate::governance::Judge;
 use crate::replica::expired_cases::ExpiredCases;
 use crate::reports::table::Table;
@@ -67,7 +68,10 @@ struct VersionPage {
     outcomes: Vec<OutcomeRow>,
     /// The actors who have a token or a role. It is empty if the nodes do not list them.
     members: Vec<Member>,
-    is_administrator: bool,
+    may_approve: bool,
+    /// What the forms of approvers have seen: the newest event, and the newest meaning of an outcome.
+    version_state: Seq,
+    vocabulary_state: Seq,
     /// The actors whose approval would count now. `None` if nobody was ever named.
     accepted: Option<Vec<String>>,
     /// The initial values of the form for a draft.
@@ -124,6 +128,7 @@ pub(super) async fn page(
         name: names::name(&name),
         version: names::name(&version),
     };
+    let subject = Subject::Model(model.clone());
     let cases = recent::cases(&view.tables, &model).await?;
     let members = members(&console, &user.client).await.unwrap_or_default();
 
@@ -147,7 +152,9 @@ pub(super) async fn page(
         known,
         outcomes,
         members,
-        is_administrator: console.may_administer().await?,
+        may_approve: waiting::may_approve(&judge),
+        version_state: approving::version_state(&judge, &subject),
+        vocabulary_state: outcomes::vocabulary_state(&judge, &names::name(&name)),
         approvals,
         draft,
         accepted,
@@ -275,19 +282,10 @@ impl VersionPage {
         )
     }
 
-    fn may_approve(&self, actor: &str) -> bool {
-        // Nodes of 0.1.0 name no actor.
-        actor.is_empty()
-            || self
-                .accepted
-                .as_ref()
-                .is_none_or(|accepted| accepted.iter().any(|approver| approver == actor))
-    }
-
     fn approver_names(&self) -> String {
         match self.accepted.as_deref() {
             None | Some([]) => "nobody has that role".to_owned(),
-            Some(accepted) => escape_text(&accepted.join(", ")),
+            Some(accepted) => Frame::current().persons(accepted),
         }
     }
 
@@ -398,11 +396,12 @@ impl VersionPage {
         format!("{}&since={}&check=1", self.about("/report"), approval.time)
     }
 
-    fn draft_digest(&self) -> String {
-        self.draft
-            .as_ref()
-            .map(|draft| draft::digest(&draft.proposal))
-            .unwrap_or_default()
+    fn draft_state(&self) -> String {
+        draft::draft_state(self.draft.as_ref())
+    }
+
+    fn approval_state(&self) -> String {
+        approving::approval_state(self.version_state, self.draft.as_ref())
     }
 
     /// Returns whether the form's initial terms require this kind of document.

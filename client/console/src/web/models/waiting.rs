@@ -11,6 +11,7 @@ use candor_records::view::value_text;
 use super::draft::MandateDraft;
 use super::{approvals, escape_text, version_url};
 use crate::governance::{Judge, Verdicts};
+use crate::web::Action;
 use crate::web::Console;
 use crate::web::page::frame::Frame;
 use crate::web::page::row::InboxRow;
@@ -19,14 +20,15 @@ use crate::web::page::unit::{display_name, with_plain_times};
 /// The newest cases without evidence that are searched for outcomes.
 const CASES_MAX: usize = 100;
 
-fn may_approve(judge: &Judge) -> bool {
+/// The list of approvers in the settings can be narrower than the role.
+pub(super) fn may_approve(judge: &Judge) -> bool {
     let frame = Frame::current();
     let actor = frame.actor();
     let is_approver = judge
         .current_approvers()
         .iter()
         .any(|approver| approver == actor);
-    frame.may_approve() && (is_approver || actor.is_empty() || !judge.has_approvers())
+    frame.may(Action::Approve) && (is_approver || !judge.has_approvers())
 }
 
 pub(in crate::web) fn approvals(console: &Console, judge: &Judge) -> anyhow::Result<Vec<InboxRow>> {
@@ -47,7 +49,7 @@ pub(in crate::web) fn approvals(console: &Console, judge: &Judge) -> anyhow::Res
 
     for (subject, lifecycle) in judge.models.lifecycles() {
         for approval in approvals::current(&lifecycle, judge) {
-            if approval.is_incomplete() && !approval.is_signed_by(frame.actor()) {
+            if approval.is_incomplete() && !approval.is_signed_by_user() {
                 let first = frame.person(&approval.actor);
                 let detail = format!("Approved by {first}, and needs a second approver.");
                 rows.extend(approval_row(subject, detail));

@@ -7,8 +7,9 @@ use axum::response::Redirect;
 use candor_client::{ChangeOptions, NewRecord};
 use candor_records::schema::{ModelEvent, RecordFields, RecordKind, field};
 
-use super::draft::require_approver;
+use super::approving::{require_listed, version_state};
 use super::version_in_form;
+use crate::web::Action;
 use crate::web::Shared;
 use crate::web::access::submission::{Outcome, Submission};
 use crate::web::page::error::PageError;
@@ -20,9 +21,9 @@ pub(super) async fn record(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let form = &submission.fields;
+    let form = submission.fields.clone();
     let client = submission.user.client.clone();
-    let (subject, page) = version_in_form(form)?;
+    let (subject, page) = version_in_form(&form)?;
     if form.get("confirmed") != "yes" {
         let message = "Nothing was recorded: confirm that you withdraw the approval.";
         return Err(invalid("confirmed", message).into());
@@ -30,14 +31,18 @@ pub(super) async fn record(
 
     let fields =
         RecordFields::new(RecordKind::Model).with(field::MODEL_EVENT, ModelEvent::Rollback);
-    let record = NewRecord::typed(subject, fields)?;
+    let record = NewRecord::typed(subject.clone(), fields)?;
 
     let shared = Arc::clone(&console);
     let change = async move {
-        require_approver(&shared, &client).await?;
+        let _turn = shared.take_turn(&client).await?;
+        form.require_seen(version_state(&shared.judge()?, &subject), "this version")?;
+        require_listed(&shared, &client).await?;
         client.add_record(record, ChangeOptions::default()).await?;
         let text = "The approval is withdrawn. Each further use of this version is a violation.";
         Ok(Outcome::new(Status::Ok, text.to_owned()))
     };
-    submission.once(&console, &page, change).await
+    submission
+        .once(&console, Action::Approve, &page, change)
+        .await
 }

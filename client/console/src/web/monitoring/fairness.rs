@@ -27,6 +27,7 @@ use crate::monitoring::fairness::{Analysis, Counts, FairnessRow, Rates, Slice, t
 use crate::monitoring::saved::{AnalysisResult, GROUPS_DIR, SavedAnalysis};
 use crate::reports::table::Table;
 use crate::sql::window::Source;
+use crate::web::Action;
 use crate::web::Shared;
 use crate::web::access::session::{User, new_secret};
 use crate::web::access::submission::{HiddenFields, Outcome, OutcomeParams};
@@ -39,6 +40,7 @@ use crate::web::page::range::Range;
 use crate::web::page::recent::Recent;
 use crate::web::page::unit::{Unit, display_name, pluralize};
 use crate::web::page::view::View;
+use crate::web::settings::analyses;
 
 const PREDICTIONS_SQL: &str = "SELECT model, prediction, COUNT(*) AS decisions FROM decisions
     WHERE WITHIN AND prediction IS NOT NULL
@@ -124,6 +126,7 @@ struct FairnessPage {
     saved: Vec<SavedItem>,
     /// Whether the result is that of an analysis which can be saved.
     may_save: bool,
+    /// `None` unless the user may save and remove analyses.
     guard: Option<HiddenFields>,
     outcome: Option<Outcome>,
     conclusions: Vec<Conclusion>,
@@ -176,7 +179,9 @@ pub(in crate::web) async fn page(
     let frame = Frame::current();
     let mut page = FairnessPage {
         files: group_files(&console.folder)?,
-        guard: Some(HiddenFields::new(&user)),
+        guard: Frame::current()
+            .may(Action::to_save(analyses::is_in_ledger(&console).await?))
+            .then(|| HiddenFields::new(&user)),
         outcome: done.outcome(&console, &user),
         as_of: view.snapshot.as_of(),
         ..FairnessPage::default()

@@ -304,7 +304,6 @@ fn saved_source<'s>(name: &str, sql: &'s str, params: Vec<(String, String)>) -> 
             "SELECT COUNT(*) AS total FROM case_reviews WHERE is_override
                AND occurred BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)"
         }
-        "waiting-for-review" => "SELECT COUNT(*) AS total FROM required_reviews WHERE is_waiting",
         _ => return Source::Sql(sql, params),
     };
     Source::Counted {

@@ -99,6 +99,10 @@ impl Fields {
         let message = match names::check(word) {
             _ if word.is_empty() => format!("Enter the {name}."),
             Err(problem) => format!("The {name} `{}` {problem}.", escaped(word)),
+            Ok(()) if privacy::is_personal_text(word) => format!(
+                "The {name} has personal data, and would stay in the ledger permanently. Nothing \
+                 was changed: use other words."
+            ),
             Ok(()) => return Ok(word.to_owned()),
         };
         Err(invalid(name, message))
@@ -178,6 +182,20 @@ impl<'r> FormState<'r> {
         if is_ticked { " checked" } else { "" }
     }
 
+    /// Like [`Self::checked`], with the state of a form that was not sent yet.
+    pub(crate) fn checked_or(self, name: &str, value: &str, is_ticked: bool) -> &'static str {
+        match (self.is_refused(), is_ticked) {
+            (true, _) => self.checked(name, value),
+            (false, true) => " checked",
+            (false, false) => "",
+        }
+    }
+
+    /// Returns the state of one of several forms with the same action, which a field tells apart.
+    pub(crate) fn about(self, name: &str, value: &str) -> Self {
+        Self(self.0.filter(|refused| refused.fields.get(name) == value))
+    }
+
     /// Returns the element with a field's error, if it has one.
     pub(crate) fn error(self, name: impl AsRef<str>) -> String {
         let element = |text| format!(r#"<span class="field-error">{}</span>"#, escape_html(text));
@@ -186,7 +204,7 @@ impl<'r> FormState<'r> {
             .unwrap_or_default()
     }
 
-    fn was_sent(self, name: &str, value: &str) -> bool {
+    pub(crate) fn was_sent(self, name: &str, value: &str) -> bool {
         self.0
             .map(|refused| refused.fields.all(name))
             .unwrap_or_default()

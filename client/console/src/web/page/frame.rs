@@ -10,7 +10,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use candor_client::Caller;
 use candor_ledger::escape::escaped;
-use candor_ledger::rules::roles::{NOW, Role, Roles};
+use candor_ledger::rules::roles::{NOW, Roles};
 use candor_records::settings::People;
 use candor_records::zone::Zone;
 
@@ -20,7 +20,7 @@ use super::navigation;
 use super::origin::cookie;
 use super::range::{ALL_TIME_KEY, Range};
 use crate::sql::saved::{self, ParameterError};
-use crate::web::Shared;
+use crate::web::{Action, Shared};
 
 /// The URL parameters that select the time range.
 pub(in crate::web) const RANGE_PARAMS: [&str; 3] = ["range", "since", "until"];
@@ -221,66 +221,35 @@ impl Frame {
         escaped(name.unwrap_or(actor)).to_string()
     }
 
+    /// Names several actors for people.
+    pub(crate) fn persons(&self, actors: &[String]) -> String {
+        let names: Vec<_> = actors.iter().map(|actor| self.person(actor)).collect();
+        names.join(", ")
+    }
+
     /// Returns the actor of the user's token, which is empty if it is unknown.
     pub(crate) fn actor(&self) -> &str {
         self.caller().map_or("", |caller| &caller.actor)
     }
 
-    pub(crate) fn may_append(&self) -> bool {
-        self.may(&["append", "write"])
+    /// Returns whether this actor is the user, under any of their names.
+    pub(crate) fn is_user(&self, actor: &str) -> bool {
+        self.identity.as_ref().is_some_and(|identity| {
+            let first_name = |actor| identity.roles.first_name(actor, NOW);
+            first_name(actor) == first_name(self.actor())
+        })
     }
 
-    /// Returns whether the user may revoke answers and change settings of this console.
-    pub(crate) fn may_write(&self) -> bool {
-        self.may(&["write"])
+    /// Returns whether a page offers an action.
+    pub(crate) fn may(&self, action: Action) -> bool {
+        self.caller()
+            .is_some_and(|caller| self.allows(caller, action))
     }
 
-    pub(crate) fn may_review(&self) -> bool {
-        self.may_append() && self.has_duty(Role::Review)
-    }
-
-    pub(crate) fn may_approve(&self) -> bool {
-        self.may_append() && self.has_duty(Role::Approve)
-    }
-
-    pub(crate) fn may_add_document(&self) -> bool {
-        let is_approver = self.roles_allow(|roles, actor| roles.holds(actor, Role::Approve, NOW));
-        self.may_append() && (is_approver || self.has_duty(Role::Evaluate))
-    }
-
-    pub(crate) fn may_resolve(&self) -> bool {
-        self.may_write() && self.has_duty(Role::Resolve)
-    }
-
-    pub(crate) fn may_retract(&self) -> bool {
-        self.may_write() && self.has_duty(Role::Retract)
-    }
-
-    pub(crate) fn may_lift_hold(&self) -> bool {
-        self.may_write() && self.has_duty(Role::LiftHold)
-    }
-
-    pub(crate) fn may_erase(&self) -> bool {
-        self.may_write() && self.roles_allow(Roles::may_erase)
-    }
-
-    fn has_duty(&self, role: Role) -> bool {
-        self.roles_allow(|roles, actor| roles.permits(actor, role, NOW))
-    }
-
-    fn roles_allow(&self, allows: impl FnOnce(&Roles, &str) -> bool) -> bool {
-        let known = self.identity.as_ref().zip(self.caller());
-        known.is_none_or(|(identity, caller)| allows(&identity.roles, &caller.actor))
-    }
-
-    pub(crate) fn may_read_contents(&self) -> bool {
-        self.may(&["audit", "read"])
-    }
-
-    /// Decides only what a page offers: the nodes enforce the rights. Unknown ones hide nothing.
-    fn may(&self, rights: &[&str]) -> bool {
-        let has_any = |caller: &Caller| rights.iter().any(|right| caller.may(right));
-        self.caller().is_none_or(has_any)
+    /// Like [`Self::may`], for the holder of another token.
+    pub(in crate::web) fn allows(&self, caller: &Caller, action: Action) -> bool {
+        let identity = self.identity.as_ref();
+        identity.is_some_and(|identity| action.is_allowed(caller, &identity.roles))
     }
 
     pub(in crate::web) fn caller(&self) -> Option<&Caller> {

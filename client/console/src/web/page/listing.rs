@@ -256,6 +256,8 @@ fn format_cell(column: &str, cell: &mut Cell, currency: &str) {
         let is_overdue = cell.text == "true";
         *cell = Cell::text(if is_overdue { "overdue" } else { "" });
         cell.badge = is_overdue.then_some("bad");
+    } else if column == "actor" {
+        cell.text = Frame::current().person(&cell.text);
     } else if NAME_COLUMNS.contains(&column) {
         cell.text = names::display(&cell.text).into_owned();
     } else if ["event", "question"].contains(&column) {

@@ -8,6 +8,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 
 use super::origin::{cookie, reads_contents, secure_attribute};
+use super::refusal::SubmittedFields;
 
 const COOKIE: &str = "candor-console-page";
 
@@ -16,27 +17,45 @@ const LIFETIME_SECONDS: u32 = 900;
 /// Browsers drop cookies of more than 4,096 bytes.
 const URL_BYTES_MAX: usize = 1_500;
 
-/// The middleware that notes the page whenever a browser is sent to sign in.
+/// The middleware that notes the page whenever a browser is sent to sign in. If a form led there, the
+/// sign-in page says that nothing was recorded.
 pub(in crate::web) async fn remember(request: Request, next: Next) -> Response {
     let accepted = request.headers().get(header::ACCEPT);
     // An icon that the browser asks for must not replace the page.
     let is_page = accepted.is_some_and(|kinds| kinds.as_bytes().starts_with(b"text/html"));
-    let page = request
-        .uri()
-        .path_and_query()
-        .map(ToString::to_string)
-        .filter(|page| is_page && request.method() == Method::GET && is_allowed(page));
+    let is_get = request.method() == Method::GET;
+    let is_sign_out = request.uri().path() == "/sign-out";
+    let own_page = request.uri().path_and_query().map(ToString::to_string);
+    let submitted = request.extensions().get::<SubmittedFields>().cloned();
     let secure = secure_attribute(request.headers());
 
     let mut response = next.run(request).await;
     let location = response.headers().get(header::LOCATION);
-    if location.is_some_and(|target| target == "/sign-in")
-        && let Some(page) = page
+    if is_sign_out || location.is_none_or(|target| target != "/sign-in") {
+        return response;
+    }
+
+    let page = if is_get && is_page {
+        own_page
+    } else if is_get {
+        None
+    } else {
+        let unsent = HeaderValue::from_static("/sign-in?unsent=1");
+        response.headers_mut().insert(header::LOCATION, unsent);
+        submitted
+            .and_then(|SubmittedFields(fields)| Some(without_contents(fields.get()?.get("page"))))
+    };
+    if let Some(page) = page.filter(|page| is_allowed(page))
         && let Ok(cookie) = HeaderValue::try_from(page_cookie(&page, LIFETIME_SECONDS, secure))
     {
         response.headers_mut().append(header::SET_COOKIE, cookie);
     }
     response
+}
+
+/// Signing in reads no contents by itself.
+fn without_contents(page: &str) -> String {
+    page.replace("&contents=1", "").replace("?contents=1&", "?")
 }
 
 /// Returns the page to open after signing in.

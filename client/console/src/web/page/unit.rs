@@ -78,20 +78,25 @@ pub(in crate::web) fn money(amount: f64, currency: &str) -> String {
 
 /// Turns the reason of a verdict, which is written for a terminal, into a sentence.
 pub(in crate::web) fn sentence(reason: &str) -> String {
-    let mut text = String::new();
-    for (index, part) in escaped(reason).to_string().split('`').enumerate() {
-        // Every second part was between backticks.
-        if index % 2 == 1 {
-            text.extend(["“", part, "”"]);
-        } else {
-            text.push_str(&with_plain_times(part));
-        }
-    }
-
+    let mut text = plain(&escaped(reason).to_string());
     if let Some(initial) = text.get_mut(..1) {
         initial.make_ascii_uppercase();
     }
     text + "."
+}
+
+/// Rewrites a text that was made for a terminal: its times, its quotations and its names of cases.
+pub(crate) fn plain(terminal: &str) -> String {
+    let mut text = String::new();
+    for (index, part) in terminal.split('`').enumerate() {
+        // Every second part was between backticks.
+        if index % 2 == 1 {
+            text.extend(["“", part.strip_prefix("decision:").unwrap_or(part), "”"]);
+        } else {
+            text.push_str(&with_plain_times(part));
+        }
+    }
+    text
 }
 
 /// Formats a time in the user's zone. Outside a request, that is UTC.

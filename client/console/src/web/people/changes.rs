@@ -16,6 +16,7 @@ use candor_storage::file::AtomicWrite;
 use super::invitation::{self, Invitation};
 use super::members::{Member, members};
 use crate::settings::Change;
+use crate::web::Action;
 use crate::web::access::membership::right_for;
 use crate::web::access::session;
 use crate::web::access::submission::{Outcome, Submission};
@@ -39,7 +40,6 @@ pub(super) async fn invite(
     headers: HeaderMap,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    console.require_administrator().await?;
     let client = submission.user.client.clone();
     let actor = parse_name(&submission.fields)?;
     let roles = parse_ticks(&submission.fields);
@@ -73,14 +73,15 @@ pub(super) async fn invite(
         outcome.details.push(("Invitation", vec![link]));
         Ok(outcome)
     };
-    submission.once(&console, PAGE, change).await
+    submission
+        .once(&console, Action::ManageAccess, PAGE, change)
+        .await
 }
 
 pub(super) async fn add_application(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    console.require_administrator().await?;
     let client = submission.user.client.clone();
     let actor = parse_name(&submission.fields)?;
 
@@ -95,17 +96,18 @@ pub(super) async fn add_application(
              the JSON API, or goes into the file that a client configuration names as token_file."
         );
         let mut outcome = Outcome::new(Status::Ok, text);
-        outcome.details.push(("Token", vec![token]));
+        outcome.token = Some(token);
         Ok(outcome)
     };
-    submission.once(&console, PAGE, change).await
+    submission
+        .once(&console, Action::ManageAccess, PAGE, change)
+        .await
 }
 
 pub(super) async fn set_roles(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    console.require_administrator().await?;
     let client = submission.user.client.clone();
     let form = submission.fields.clone();
 
@@ -114,10 +116,7 @@ pub(super) async fn set_roles(
         let _changing = shared.tasks.settings.lock().await;
         let member = find(&shared, &client, form.get("actor")).await?;
         let actor = &member.actor;
-        ensure!(
-            member.describe_roles() == form.get("shown"),
-            "Somebody changed the roles of {actor} since you opened this page. Nothing was saved."
-        );
+        form.require_seen(member.state(), &format!("the roles of {actor}"))?;
 
         if form.has("displayed") {
             set_displayed_name(&client, actor, form.optional("displayed")).await?;
@@ -149,14 +148,15 @@ pub(super) async fn set_roles(
         let text = format!("The roles of {actor} are saved. Earlier verdicts stay as they are.");
         Ok(Outcome::new(Status::Ok, text))
     };
-    submission.once(&console, PAGE, change).await
+    submission
+        .once(&console, Action::Configure, PAGE, change)
+        .await
 }
 
 pub(super) async fn remove(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    console.require_administrator().await?;
     let client = submission.user.client.clone();
     let actor = submission.fields.get("actor").to_owned();
     let is_own = Frame::current().actor() == actor;
@@ -187,7 +187,9 @@ pub(super) async fn remove(
             format!("{actor} has no access any more. What they approved or reviewed stays valid.");
         Ok(Outcome::new(Status::Ok, text))
     };
-    submission.once(&console, PAGE, change).await
+    submission
+        .once(&console, Action::ManageAccess, PAGE, change)
+        .await
 }
 
 /// Lets the administrator go on under a name of their own, with a token that the link then uses.
@@ -195,7 +197,6 @@ pub(super) async fn take_name(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    console.require_administrator().await?;
     let client = submission.user.client.clone();
     let actor = parse_name(&submission.fields)?;
     let displayed = submission.fields.optional("displayed");
@@ -214,6 +215,10 @@ pub(super) async fn take_name(
             set_displayed_name(&client, &actor, displayed).await?;
         }
 
+        // This comes first, so that the two names are never two approvers.
+        client
+            .change_role(&RoleChange::grant(Role::SamePerson, &actor))
+            .await?;
         let roles = held_roles(&client, &former.actor).await?;
         change_roles(&client, &actor, &held_roles(&client, &actor).await?, &roles).await?;
         let rights: Vec<_> = former.rights.iter().map(String::as_str).collect();
@@ -236,7 +241,26 @@ pub(super) async fn take_name(
         );
         Ok(Outcome::new(Status::Ok, text))
     };
-    submission.once(&console, PAGE, change).await
+    submission
+        .once(&console, Action::ManageAccess, PAGE, change)
+        .await
+}
+
+/// Marks the name that the administrator has taken, if an earlier release has not.
+pub(in crate::web) async fn mark_taken_name(
+    unnamed: &Client,
+    named: &Client,
+) -> anyhow::Result<()> {
+    let Some(named) = named.caller().await? else {
+        return Ok(());
+    };
+    let roles = unnamed.roles().await?;
+    if named.actor != UNNAMED && roles.first_name(&named.actor, NOW) == named.actor {
+        unnamed
+            .change_role(&RoleChange::grant(Role::SamePerson, named.actor))
+            .await?;
+    }
+    Ok(())
 }
 
 /// Gives the administrator a token like any colleague's, because the link changes at each start.
@@ -244,7 +268,6 @@ pub(super) async fn create_own_token(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    console.require_administrator().await?;
     let client = submission.user.client.clone();
     let change = async move {
         let own = client.caller().await?.unwrap_or_default();
@@ -253,10 +276,12 @@ pub(super) async fn create_own_token(
         let text = "Save this token in your password manager now: it is not shown again. It signs \
                     you in after a restart.";
         let mut outcome = Outcome::new(Status::Ok, text.to_owned());
-        outcome.details.push(("Token", vec![token.to_string()]));
+        outcome.token = Some(token.to_string());
         Ok(outcome)
     };
-    submission.once(&console, PAGE, change).await
+    submission
+        .once(&console, Action::ManageAccess, PAGE, change)
+        .await
 }
 
 async fn set_displayed_name(

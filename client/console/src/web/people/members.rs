@@ -8,10 +8,11 @@ use candor_ledger::rules::roles::{NOW, Role, SIGN_IN_PREFIX};
 use candor_ledger::time::Micros;
 
 use super::invitation::Invitation;
-use crate::web::Console;
+use crate::web::access::action::describe_role;
 use crate::web::access::membership::right_for;
+use crate::web::page::frame::Frame;
 use crate::web::page::unit::format_time;
-use crate::web::settings::describe_role;
+use crate::web::{Action, Console};
 
 #[derive(Default)]
 pub(in crate::web) struct Member {
@@ -82,6 +83,16 @@ pub(in crate::web) async fn members(
 impl Member {
     pub(super) fn may(&self, right: &str) -> bool {
         self.tokens.iter().any(|token| token.may(right))
+    }
+
+    pub(in crate::web) fn is_allowed(&self, frame: &Frame, action: Action) -> bool {
+        self.tokens.iter().any(|token| frame.allows(token, action))
+    }
+
+    /// Returns what the form for its roles must have seen.
+    pub(super) fn state(&self) -> String {
+        let roles: Vec<_> = self.roles.iter().map(|role| role.name()).collect();
+        roles.join(",")
     }
 
     pub(in crate::web) fn may_record(&self) -> bool {

@@ -12,13 +12,13 @@ mod changes;
 pub(super) mod invitation;
 mod members;
 
+use super::access::action::describe_role;
 use super::access::session::User;
 use super::access::submission::{HiddenFields, Outcome, OutcomeParams};
 use super::page::error::{PageResult, render};
 use super::page::frame::Frame;
-use super::settings::describe_role;
-use super::{Console, Shared};
-pub(super) use changes::NAMED_TOKEN;
+use super::{Action, Console, Shared};
+pub(super) use changes::{NAMED_TOKEN, mark_taken_name};
 pub(super) use members::{Member, members};
 
 #[derive(Template)]
@@ -27,7 +27,6 @@ struct PeoplePage {
     outcome: Option<Outcome>,
     members: Vec<Member>,
     may_change_roles: bool,
-    /// Creating and revoking tokens needs the right `admin`.
     may_change_access: bool,
     own: OwnAccess,
     guard: HiddenFields,
@@ -55,18 +54,16 @@ pub(super) fn routes() -> Router<Arc<Console>> {
 }
 
 async fn page(State(console): Shared, user: User, Query(done): Query<OutcomeParams>) -> PageResult {
-    let may_change_roles = console.may_administer().await?;
-    let has_right = Frame::current()
-        .caller()
-        .is_some_and(|caller| caller.may("admin"));
+    let frame = Frame::current();
+    let may_change_access = frame.may(Action::ManageAccess);
     render(&PeoplePage {
         outcome: done.outcome(&console, &user),
         members: members(&console, &user.client).await?,
-        may_change_roles,
-        may_change_access: may_change_roles && has_right,
+        may_change_roles: frame.may(Action::Configure),
+        may_change_access,
         own: OwnAccess {
-            may_take_name: has_right && changes::may_take_name(&console, &user.actor),
-            has_link: has_right && is_linked(&console, &user.actor).await,
+            may_take_name: may_change_access && changes::may_take_name(&console, &user.actor),
+            has_link: may_change_access && is_linked(&console, &user.actor).await,
         },
         guard: HiddenFields::new(&user),
     })
@@ -82,9 +79,7 @@ async fn is_linked(console: &Console, actor: &str) -> bool {
 
 /// Returns whether only the printed link signs this user in, which a restart replaces.
 pub(super) async fn depends_on_link(console: &Console, user: &User) -> bool {
-    let is_administrator = Frame::current()
-        .caller()
-        .is_some_and(|caller| caller.may("admin"));
+    let is_administrator = Frame::current().may(Action::ManageAccess);
     if !is_administrator || !is_linked(console, &user.actor).await {
         return false;
     }

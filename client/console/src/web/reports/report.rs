@@ -112,6 +112,12 @@ pub(in crate::web) async fn report(
         args.filter.until = Some(zoned_bound("until", &last, zone));
     }
 
+    if !args.include.is_empty() && !args.contents {
+        let message =
+            "No report was made: a candidate can only be added together with the contents.";
+        return Err(invalid("contents", message).into());
+    }
+
     let filter = &args.filter;
     if filter.model_version.is_some() && filter.model.is_none() {
         return Err(invalid("model", "Enter the model that this version belongs to.").into());

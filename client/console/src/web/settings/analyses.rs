@@ -11,13 +11,21 @@ use serde_json::json;
 use crate::findings::record_failed_tests;
 use crate::monitoring::saved::{FILE, SavedAnalyses, SavedAnalysis};
 use crate::settings::Change;
-use crate::web::Shared;
-use crate::web::access::submission::{Outcome, Submission, require_erase_right};
+use crate::web::Action;
+use crate::web::access::submission::{Outcome, Submission};
 use crate::web::page::error::PageError;
 use crate::web::page::form::{Fields, InField as _};
 use crate::web::page::frame::url;
 use crate::web::page::status::Status;
 use crate::web::tasks::record_task;
+use crate::web::{Console, Shared};
+
+/// Returns whether the analyses are saved in the ledger, and not in a file of this console.
+pub(in crate::web) async fn is_in_ledger(console: &Console) -> anyhow::Result<bool> {
+    let has_file = console.folder.join(FILE).exists();
+    Ok(console.is_recorded(Section::Fairness)?
+        || (!has_file && console.has_administrator().await?))
+}
 
 /// Saves or removes an analysis. It needs the right `write`, because a saved analysis reads
 /// contents with the console's token, and removing one ends its alerts.
@@ -30,16 +38,11 @@ pub(in crate::web) async fn change(
     let saved = parse_definition(&form)?;
     let page = url("/fairness", &[("saved", &saved.name)]);
 
-    let has_file = console.folder.join(FILE).exists();
-    let is_in_ledger = console.is_recorded(Section::Fairness)?
-        || (!has_file && console.has_administrator().await?);
-    if is_in_ledger {
-        console.require_administrator().await?;
-    }
+    let is_in_ledger = is_in_ledger(&console).await?;
+    let action = Action::to_save(is_in_ledger);
 
     let shared = Arc::clone(&console);
     let change = async move {
-        require_erase_right(&client).await?;
         let _changing = shared.analyses_file.lock().await;
         let settings = Box::pin(client.settings()).await?;
         let mut analysis = SavedAnalysis::in_force(&settings, &shared.folder)?;
@@ -75,7 +78,7 @@ pub(in crate::web) async fn change(
         }
         Ok(Outcome::new(Status::Ok, text.to_owned()))
     };
-    submission.once(&console, &page, change).await
+    submission.once(&console, action, &page, change).await
 }
 
 fn parse_definition(form: &Fields) -> anyhow::Result<SavedAnalysis> {

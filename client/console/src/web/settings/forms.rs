@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use axum::extract::{Path, State};
 use axum::response::Redirect;
 use candor_client::Client;
@@ -12,6 +12,7 @@ use candor_records::settings::{
 };
 
 use crate::settings::{Change, from_files};
+use crate::web::Action;
 use crate::web::access::administrator::save;
 use crate::web::access::submission::{Outcome, Submission};
 use crate::web::page::error::PageError;
@@ -37,7 +38,9 @@ pub(in crate::web) async fn change(
         part,
         submission.fields.clone(),
     );
-    submission.once(&console, "/settings", change).await
+    submission
+        .once(&console, Action::Configure, "/settings", change)
+        .await
 }
 
 async fn apply(
@@ -68,8 +71,8 @@ async fn apply(
 impl Edit<'_> {
     /// Applies the form to a section's value in force, which may still be that of a file.
     fn change<T: SectionValue>(&self, set: fn(&mut T, &Fields)) -> anyhow::Result<Change> {
-        let base = self.form.get("revision").parse();
-        let base = base.context("The form is incomplete. Reload the page.")?;
+        let base = self.settings.revision(T::SECTION);
+        self.form.require_seen(base, "these settings")?;
 
         let current = match self.settings.version(T::SECTION) {
             Some(version) => Some(version.value.clone()),

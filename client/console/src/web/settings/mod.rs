@@ -13,6 +13,7 @@ use candor_records::zone::Zone;
 pub(super) mod analyses;
 pub(super) mod forms;
 
+use super::access::action::describe_role;
 use super::access::session::User;
 use super::access::submission::{HiddenFields, Outcome, OutcomeParams};
 use super::findings::attention::escape_text;
@@ -22,6 +23,7 @@ use super::page::unit::{format_time, pluralize};
 use super::{Console, Shared};
 use crate::settings::from_files;
 use crate::settings::laws::{self, LawOutline};
+use crate::web::Action;
 
 /// The number of changes that the page lists.
 const HISTORY_MAX: usize = 20;
@@ -82,7 +84,7 @@ pub(super) async fn page(
     let page = SettingsPage {
         history: history.cloned().collect(),
         outcome: done.outcome(&console, &user),
-        may_edit: false,
+        may_edit: frame.may(Action::Configure),
         organisation: SectionView::new(&console, &settings),
         duties: SectionView::new(&console, &settings),
         retention: SectionView::new(&console, &settings),
@@ -98,8 +100,7 @@ pub(super) async fn page(
         zones: Zone::names(),
         guard: HiddenFields::new(&user),
     };
-    let may_edit = console.may_administer().await?;
-    render(&SettingsPage { may_edit, ..page })
+    render(&page)
 }
 
 impl<T: SectionValue> SectionView<T> {
@@ -115,7 +116,7 @@ impl<T: SectionValue> SectionView<T> {
         let is_from_file = version.is_none() && !matches!(value, Ok(None));
         let origin = match version {
             Some(version) => {
-                let actor = escape_text(&version.actor);
+                let actor = Frame::current().person(&version.actor);
                 format!("Saved by {actor}, {}", format_time(version.time))
             }
             None if is_from_file => "From a file of this console".to_owned(),
@@ -188,13 +189,9 @@ impl SettingsPage {
 
 /// Returns the attribute of a checkbox: as it was sent in a refused form, or else as it is saved.
 fn tick(action: &str, name: &str, value: &str, is_saved: bool) -> &'static str {
-    let frame = Frame::current();
-    let form = frame.form(action);
-    match (form.is_refused(), is_saved) {
-        (true, _) => form.checked(name, value),
-        (false, true) => " checked",
-        (false, false) => "",
-    }
+    Frame::current()
+        .form(action)
+        .checked_or(name, value, is_saved)
 }
 
 fn lists(names: &[String], name: &str) -> bool {
@@ -237,24 +234,10 @@ fn describe_scope(rule: &RetentionRule) -> String {
     }
 }
 
-pub(super) fn describe_role(role: Role) -> &'static str {
-    match role {
-        Role::Administer => "Change roles and settings",
-        Role::Approve => "Approve models",
-        Role::Evaluate => "Evaluate models",
-        Role::Review => "Review decisions",
-        Role::Resolve => "Resolve findings",
-        Role::Retract => "Retract records",
-        Role::LiftHold => "Lift legal holds",
-        Role::Expire => "Let cases expire",
-        _ => role.name(),
-    }
-}
-
 fn describe_roles(group: &Group) -> String {
     let roles = group.roles.iter().filter_map(|name| Role::named(name));
     let mut roles: Vec<_> = roles.map(describe_role).collect();
-    roles.extend(group.erases.then_some("Erase contents"));
+    roles.extend(group.erases.then(|| describe_role(Role::Erase)));
     if roles.is_empty() {
         return "Only read".to_owned();
     }

@@ -21,10 +21,12 @@ use super::erase::Preview;
 use super::person_form::PersonForm;
 use super::{count, escape_text, format_thousands, pluralize, time};
 use crate::governance::Judge;
+use crate::internal_records::{exclusion_sql, is_internal};
 use crate::replica::Snapshot;
 use crate::replica::expired_cases::ExpiredCases;
 use crate::sql::Tables;
 use crate::sql::persons::pseudonyms;
+use crate::web::Action;
 use crate::web::Shared;
 use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
@@ -49,13 +51,14 @@ const ERASE: &str = "/erase/confirm";
 
 const DAY_MILLIS: u64 = 86_400_000;
 
+/// Leaves out what is only recorded about the person's cases: holds, and answers to their requests.
 const CASES_SQL: &str = "
     SELECT r.decision, MIN(LEAST(r.occurred, r.time)) AS occurred, COUNT(*) AS records,
-      COUNT(r.content) - COUNT(e.content) AS stored, COUNT(e.content) AS erased,
-      COUNT(CASE WHEN r.kind = 'access' AND r.reason_code = $reason THEN 1 END) AS answers
+      COUNT(r.content) - COUNT(e.content) AS stored, COUNT(e.content) AS erased
     FROM entries AS r
     LEFT JOIN (SELECT DISTINCT content FROM entries WHERE op = 'value.erase') AS e ON e.content = r.content
-    WHERE concerns(r.line, $person) AND r.decision IS NOT NULL
+    WHERE concerns(r.line, $person) AND r.decision IS NOT NULL AND NOT_INTERNAL
+      AND COALESCE(kind, '') <> 'hold' AND NOT (COALESCE(kind, '') = 'access' AND COALESCE(reason_code, '') = $reason)
     GROUP BY r.decision ORDER BY 2 DESC";
 
 #[derive(Template)]
@@ -84,8 +87,9 @@ struct PersonData {
     records: u64,
     stored: u64,
     erased: u64,
-    cached_answers: String,
-    /// Whether there is more than the answers to earlier requests.
+    cached_answers: u64,
+    erased_answers: u64,
+    /// Whether there is more than holds, and the answers to earlier requests.
     has_data: bool,
     /// Whether the cases come from a pruned replica.
     is_partial: bool,
@@ -120,7 +124,13 @@ pub(super) async fn page(
     Form(form): Form<PersonForm>,
 ) -> PageResult {
     let frame = Frame::current();
-    let mut actions = ["/access-request/answered", "/access-request/hold", ERASE].into_iter();
+    let mut actions = [
+        "/access-request/answered",
+        "/access-request/hold",
+        "/report",
+        ERASE,
+    ]
+    .into_iter();
     let refused = actions.find(|action| frame.form(action).is_refused());
     let outcome = done.outcome(&console, &user);
     let remembered = outcome.as_ref().and_then(|outcome| outcome.person.clone());
@@ -134,7 +144,12 @@ pub(super) async fn page(
     let mut unnamed = None;
     let mut scope = PersonScope::default();
     if let Some(person) = person {
-        scope = person_scope(&user.client, person, Frame::current().may_read_contents()).await?;
+        scope = person_scope(
+            &user.client,
+            person,
+            Frame::current().may(Action::ReadContents),
+        )
+        .await?;
         let mut data = PersonData::load(&view.tables, &user.client, person).await?;
         data.add_linked(&scope, &user.client).await?;
         block_in_place(|| data.add_results(&view.tables.snapshot))?;
@@ -146,7 +161,7 @@ pub(super) async fn page(
 
         is_on_hold = is_person_held(&user.client, person).await?;
         if form.show == "erasure" || refused == Some(ERASE) {
-            erasure = Some(Box::pin(Preview::load(&console, &user, person)).await?);
+            erasure = Some(Box::pin(Preview::of_person(&console, &user, person)).await?);
         }
     } else {
         unnamed = candidates::unnamed_share(&view.tables).await?;
@@ -194,11 +209,13 @@ pub(super) async fn close_request(
     let change = async move {
         let entry = client.add_record(record, ChangeOptions::default()).await?;
         let seq = entry.seq();
-        let actor = &entry.entry.actor;
+        let actor = Frame::current().person(&entry.entry.actor);
         let text = format!("The answer is recorded in entry {seq}, by {actor}.");
         Ok(Outcome::new(Status::Ok, text).about(person))
     };
-    submission.once(&console, "/access-request", change).await
+    submission
+        .once(&console, Action::AnswerRequest, "/access-request", change)
+        .await
 }
 
 fn access_record(submission: &Submission) -> anyhow::Result<NewRecord> {
@@ -275,8 +292,9 @@ impl PersonData {
             ("person".to_owned(), pseudonyms(client, person).await?),
             ("reason".to_owned(), REASON.to_owned()),
         ];
+        let sql = CASES_SQL.replace("NOT_INTERNAL", &exclusion_sql());
         tables
-            .each_row(CASES_SQL, params, |row| held.add_row(row))
+            .each_row(&sql, params, |row| held.add_row(row))
             .await?;
 
         let search = Search {
@@ -288,22 +306,19 @@ impl PersonData {
         let has_written = entries.any(|entry| matches!(entry.body, Body::Write(_)));
 
         // The replica can lag behind the ledger, or be pruned.
-        let is_answer = |record: Record<'_>| {
-            record.is_a(RecordKind::Access) && record.get(field::REASON_CODE) == Some(REASON)
-        };
         let mut records = results
             .entries
             .iter()
             .filter_map(|item| Record::of(&item.entry));
         held.is_partial = tables.is_pruned();
         held.has_expired = ExpiredCases::of(&tables.snapshot).sums().cases > 0;
-        held.has_data |= has_written || results.next.is_some() || !records.all(is_answer);
+        held.has_data |= has_written || results.next.is_some() || !records.all(is_paperwork);
         Ok(held)
     }
 
     /// Adds the cached answers, and the cases that only an ID ties to the person.
     async fn add_linked(&mut self, scope: &PersonScope, client: &Client) -> anyhow::Result<()> {
-        self.cached_answers = scope.count_outputs(client).await?.to_string();
+        (self.cached_answers, self.erased_answers) = scope.count_outputs(client).await?;
 
         for (case, entries) in &scope.linked {
             let Subject::Decision(id) = case else {
@@ -327,10 +342,10 @@ impl PersonData {
     }
 
     /// Adds a row of [`CASES_SQL`].
-    fn add_row(&mut self, row: [Option<&str>; 6]) -> anyhow::Result<()> {
-        let [id, occurred, records, stored, erased, answers] = row;
+    fn add_row(&mut self, row: [Option<&str>; 5]) -> anyhow::Result<()> {
+        let [id, occurred, records, stored, erased] = row;
         let records = count(records)?;
-        self.has_data |= count(answers)? < records;
+        self.has_data = true;
 
         self.add_case(
             id.unwrap_or_default(),
@@ -404,6 +419,13 @@ impl Case {
     fn has_contents(&self) -> bool {
         !["None", "Erased"].contains(&self.contents)
     }
+}
+
+/// Returns whether a record is about our handling of a person, and no data that is held about them.
+fn is_paperwork(record: Record<'_>) -> bool {
+    let is_answer =
+        record.is_a(RecordKind::Access) && record.get(field::REASON_CODE) == Some(REASON);
+    is_answer || record.is_a(RecordKind::Hold) || is_internal(record.entry)
 }
 
 fn day(time: Micros) -> String {

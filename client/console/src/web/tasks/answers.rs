@@ -7,6 +7,7 @@ use askama::Template;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
+use candor_client::PersonIds;
 use candor_client::internal::{Answers, output_of, recipient_rows};
 use candor_client::{ChangeOptions, Client, Delivery, Moment, PastOutcome, Search};
 use candor_ledger::contents::is_export;
@@ -23,12 +24,15 @@ use serde::Deserialize;
 use super::{count, escape_text, format_thousands, time};
 use crate::reports::table::{Cell, DISPLAYED_MAX, Table};
 use crate::sql::Tables;
+use crate::web::Action;
 use crate::web::Shared;
 use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
 use crate::web::monitoring::queries::file;
 use crate::web::page::error::{PageError, describe_error, render};
+use crate::web::page::form::Fields;
 use crate::web::page::form::invalid;
+use crate::web::page::frame::Frame;
 use crate::web::page::status::Status;
 use crate::web::page::unit::{display_name, format_time};
 
@@ -69,6 +73,8 @@ pub(super) struct CachedAnswers {
     outputs: Vec<CachedOutput>,
     has_more: bool,
     error: Option<String>,
+    /// The session's token, for the form that searches the contents.
+    token: String,
 }
 
 #[derive(Template)]
@@ -150,7 +156,8 @@ impl Wanted {
 impl CachedAnswers {
     /// Lists the answers that a search finds, or the newest if it is empty. That needs the cluster,
     /// and the rest of the page does not, so a failure stays in this section.
-    pub(super) async fn find(tables: &Tables, client: &Client, query: &str) -> Self {
+    pub(super) async fn find(tables: &Tables, user: &User, query: &str) -> Self {
+        let client = &user.client;
         let lookup = async {
             let wanted = match query {
                 "" => Wanted::all_outputs("TRUE".to_owned()),
@@ -170,6 +177,7 @@ impl CachedAnswers {
             outputs,
             has_more,
             error,
+            token: user.form_token.clone(),
         }
     }
 }
@@ -362,7 +370,7 @@ pub(super) async fn revoke(
     let reason = REASONS.iter().find(|(code, _)| *code == form.get("reason"));
     let (code, _) = reason.ok_or_else(|| invalid("reason", "Choose a reason."))?;
     let reason = match form.optional("ticket") {
-        Some(_) => format!("{code} ({})", form.word("ticket")?),
+        Some(_) => format!("{code} ({})", ticket(form, &client, fingerprint).await?),
         None => (*code).to_owned(),
     };
 
@@ -385,7 +393,8 @@ pub(super) async fn revoke(
         let mut text = format!(
             "The answer is revoked, and will not be served again.{others} Recorded in entry {}, \
              by {}. Those who were served it are not notified.",
-            entry.seq, entry.actor
+            entry.seq,
+            Frame::current().person(&entry.actor)
         );
         if revoked.is_of_gateway {
             text.push_str(
@@ -404,7 +413,31 @@ pub(super) async fn revoke(
         })
     };
     let page = format!("/cached-answers/{}", fingerprint.to_hex());
-    submission.once(&console, &page, change).await
+    submission
+        .once(&console, Action::RevokeAnswer, &page, change)
+        .await
+}
+
+/// Returns the form's ticket, unless it names a recipient. It becomes permanent.
+async fn ticket(
+    form: &Fields,
+    client: &Client,
+    fingerprint: Fingerprint,
+) -> anyhow::Result<String> {
+    let ticket = form.word("ticket")?;
+    let deliveries = match Answers::read(client, fingerprint).await {
+        // It is `result-only`.
+        Err(candor_client::Error::Field(_)) => return Ok(ticket),
+        answers => answers?.deliveries,
+    };
+    for delivery in &deliveries {
+        if let PersonIds::Known(persons) = &delivery.persons {
+            for person in persons {
+                form.word_without("ticket", person)?;
+            }
+        }
+    }
+    Ok(ticket)
 }
 
 /// Returns the outputs that a text may mean. The conditions contain only hex digits of that text.
@@ -430,6 +463,16 @@ async fn search(client: &Client, query: &str) -> anyhow::Result<Wanted> {
                 ..Search::default()
             },
         ]);
+    }
+
+    // The ID may be a session's, or a call's.
+    if let Ok(subject) = candor_records::parse_subject(query) {
+        for case in client.cases_of(&subject).await?.members() {
+            searches.push(Search {
+                decision: Some(case.id.clone()),
+                ..Search::default()
+            });
+        }
     }
 
     let pages = try_join_all(searches.iter().map(|search| client.find_in_case(search))).await?;
@@ -479,13 +522,21 @@ async fn history(
     client: &Client,
     condition: &str,
 ) -> anyhow::Result<Vec<AnswerEvent>> {
+    // Each view of an answer is a lookup, so only the line tells an export from those.
     let sql = format!(
-        "SELECT seq FROM entries WHERE {condition} AND (op IN {CHANGES} OR op IN ('value.erase', 'cache.read_as_of'))
-         ORDER BY seq DESC LIMIT {LISTED_MAX}"
+        "SELECT seq, CASE WHEN op = 'cache.read_as_of' THEN line END FROM entries
+         WHERE {condition} AND (op IN {CHANGES} OR op IN ('value.erase', 'cache.read_as_of'))
+         ORDER BY seq DESC"
     );
     let mut seqs = Vec::new();
-    let add = |[seq]: [Option<&str>; 1]| {
-        seqs.push(count(seq)?);
+    let add = |[seq, lookup]: [Option<&str>; 2]| {
+        let is_view = match lookup {
+            Some(line) => !is_export(&Entry::parse(line.as_bytes())?),
+            None => false,
+        };
+        if !is_view && seqs.len() < LISTED_MAX {
+            seqs.push(count(seq)?);
+        }
         Ok(())
     };
     tables.each_row(&sql, Vec::new(), add).await?;
@@ -499,9 +550,7 @@ async fn history(
             Body::Supersede(_) if entry.is_refresh() => ("Replaced by a refresh", None),
             Body::Supersede(_) => ("Superseded", None),
             Body::Expire(_) => ("Expired", None),
-            _ if is_export(&entry) => ("Exported as evidence", None),
-            // The only other operation that the query selects is `cache.read_as_of`.
-            _ => ("Looked up by an auditor", None),
+            _ => ("Exported as evidence", None),
         };
         AnswerEvent {
             seq: entry.seq,

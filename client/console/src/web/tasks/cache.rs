@@ -50,7 +50,7 @@ pub(super) async fn page(
         .await?;
     // An answer can be revoked whatever its model, and whenever it was stored.
     let unfiltered = console.view().await?;
-    let answers = CachedAnswers::find(&unfiltered.tables, &user.client, search.q.trim());
+    let answers = CachedAnswers::find(&unfiltered.tables, &user, search.q.trim());
     let (figures, choices, savings, not_cached, answers) = tokio::try_join!(
         Figures::load(&view, &frame.range),
         view.filter.choices(&view.tables),

@@ -9,6 +9,7 @@ use super::{format_thousands, pluralize};
 use crate::reports::candidates::CandidateReader;
 use crate::retention::DAY_MICROS;
 use crate::sql::{Tables, number};
+use crate::web::Action;
 use crate::web::page::frame::{Frame, url};
 use crate::web::page::recent::Recent;
 
@@ -39,7 +40,7 @@ pub(super) async fn rows(
     let mut reader = CandidateReader::new(client);
     let mut rows = Vec::new();
     for candidate in candidates.iter().take(LISTED_MAX) {
-        let excerpt = if Frame::current().may_read_contents() {
+        let excerpt = if Frame::current().may(Action::ReadContents) {
             reader.excerpt(candidate).await?
         } else {
             String::new()

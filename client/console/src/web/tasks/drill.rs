@@ -12,6 +12,7 @@ use candor_runtime::now;
 
 use crate::reports::table::Table;
 use crate::sql::saved;
+use crate::web::Action;
 use crate::web::Console;
 use crate::web::access::session::User;
 use crate::web::page::error::describe_error;
@@ -68,8 +69,14 @@ impl Drill {
         let until = Frame::current().param("until").trim().to_owned();
         if until.is_empty() {
             let half_a_year_ago = Micros(now().0.saturating_sub(HALF_A_YEAR_MICROS));
+            let has_old_case = has_case_before(console, half_a_year_ago);
+            let until = if has_old_case.unwrap_or(false) {
+                half_a_year_ago
+            } else {
+                now()
+            };
             return Self {
-                until: Frame::current().zone.day(half_a_year_ago),
+                until: Frame::current().zone.day(until),
                 result: None,
             };
         }
@@ -80,6 +87,12 @@ impl Drill {
             result: Some(result.map_err(|error| describe_error(&error))),
         }
     }
+}
+
+fn has_case_before(console: &Console, time: Micros) -> anyhow::Result<bool> {
+    let snapshot = console.replica.snapshot()?;
+    let mut spans = snapshot.parts().filter_map(|part| part.outline.activity);
+    Ok(spans.any(|span| span.first <= time.0))
 }
 
 async fn retrieve(console: &Console, user: &User, until: &str) -> anyhow::Result<Retrieval> {
@@ -97,7 +110,7 @@ async fn retrieve(console: &Console, user: &User, until: &str) -> anyhow::Result
     };
 
     let subject = Subject::Decision(id.clone());
-    let may_read = Frame::current().may_read_contents();
+    let may_read = Frame::current().may(Action::ReadContents);
     let story = user.client.story(&subject, may_read).await?;
     Ok(Retrieval {
         id,

@@ -1,6 +1,6 @@
 //! Records the confirmation of an erasure within a minimum period as the resolution of its finding.
 
-use candor_client::Client;
+use candor_client::{CandidateReview, Client, ErasureTarget};
 use candor_ledger::ids::Seq;
 use candor_records::findings::Action;
 
@@ -9,18 +9,21 @@ use crate::findings::steps::{self, StepDraft};
 use crate::retention::Rules;
 use crate::web::Console;
 
-/// Returns the names of the rules whose minimum the erasure of a person will break. It leaves out
+/// Returns the names of the rules whose minimum an erasure will break. It leaves out
 /// those with an open finding, because nobody has confirmed the erasures that opened it.
 pub(super) async fn rules_broken_by(
     console: &Console,
     client: &Client,
-    person: &str,
+    target: ErasureTarget<'_>,
 ) -> anyhow::Result<Vec<String>> {
     let open = console
         .monitor
         .check_minimums(&console.replica, &console.engine)
         .await?;
-    let erasable = client.preview_person_erasure(person).await?.erasable;
+    let erasable = client
+        .preview_erasure(target, &CandidateReview::default())
+        .await?
+        .erasable;
     let binding = Rules::in_force(&console.replica, &console.folder)
         .await?
         .binding()?;

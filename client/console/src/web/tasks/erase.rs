@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use askama::Template;
 use axum::Form;
 use axum::extract::{Query, State};
@@ -18,21 +18,25 @@ use candor_ledger::entry::Subject;
 use super::candidates::{self, CandidateRow};
 use super::early_erasure;
 use super::person_form::PersonForm;
+use super::unfinished::{self, Target, UnfinishedErasure};
 use crate::retention::Rules;
+use crate::web::Action;
+use crate::web::access::seen::stale;
 use crate::web::access::session::User;
-use crate::web::access::submission::{
-    HiddenFields, Outcome, OutcomeParams, Submission, require_erase_right,
-};
+use crate::web::access::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
 use crate::web::page::error::{PageError, PageResult, describe_cause, render};
 use crate::web::page::form::{Fields, InField as _};
+use crate::web::page::frame::Frame;
 use crate::web::page::status::Status;
-use crate::web::page::unit::with_plain_times;
+use crate::web::page::unit::plain;
 use crate::web::{Console, Shared};
 
 /// The number of rows or lines in one list.
 const LISTED_MAX: usize = 200;
 
 const PREVIEW_TIMEOUT: Duration = Duration::from_mins(1);
+
+const DEFAULT_REASON: &str = "gdpr-17";
 
 const NOT_FOUND: &str = "Check that the identifier is the one that was recorded.";
 
@@ -42,6 +46,8 @@ struct ErasePage {
     outcome: Option<Outcome>,
     person: String,
     preview: Option<Preview>,
+    /// Says which earlier erasure the preview repeats, or that it has been finished.
+    repeats: Option<String>,
     unnamed: Option<String>,
     permanent: Vec<String>,
 }
@@ -50,7 +56,11 @@ struct ErasePage {
 #[derive(Template)]
 #[template(path = "tasks/erasure.html")]
 pub(super) struct Preview {
-    person: String,
+    /// The hidden field that names the target, and its value.
+    field: (&'static str, String),
+    /// The target in words.
+    name: String,
+    reason: String,
     guard: HiddenFields,
     permanent: Vec<String>,
     rows: Vec<PreviewRow>,
@@ -84,14 +94,26 @@ pub(super) async fn page(
     Form(form): Form<PersonForm>,
 ) -> PageResult {
     let person = &form.or_refused("/erase/confirm");
+    let frame = Frame::current();
+    let request = frame.param("request");
     let mut preview = None;
+    let mut repeats = None;
     if !person.is_empty() {
-        preview = Some(Preview::load(&console, &user, person).await?);
+        preview = Some(Preview::of_person(&console, &user, person).await?);
+    } else if !request.is_empty() {
+        repeats = Some("That erasure has been finished, or repeated since.".to_owned());
+        if let Some(earlier) = unfinished::find(&user.client, request).await? {
+            repeats = Some(format!(
+                "This repeats the erasure of {}.",
+                earlier.describe_target()
+            ));
+            preview = Some(Preview::of_unfinished(&console, &user, earlier).await?);
+        }
     }
 
     // An erasure needs no replica, so the page works without one.
     let unnamed = match console.view().await {
-        Ok(view) if person.is_empty() => candidates::unnamed_share(&view.tables).await?,
+        Ok(view) if preview.is_none() => candidates::unnamed_share(&view.tables).await?,
         _ => None,
     };
 
@@ -100,6 +122,7 @@ pub(super) async fn page(
         outcome: done.outcome(&console, &user),
         person: person.clone(),
         preview,
+        repeats,
         permanent: describe_permanent_data(&user.client),
     })
 }
@@ -110,23 +133,28 @@ pub(super) async fn confirm(
 ) -> Result<Redirect, PageError> {
     let form = &submission.fields;
     let client = submission.user.client.clone();
-    let person = form.optional("person");
-    let person = person.context("Enter the person's identifier.")?;
+    let target = match (form.optional("person"), form.optional("request")) {
+        (Some(person), _) => Target::Person(person),
+        (None, Some(request)) => {
+            let earlier = unfinished::find(&client, &request).await?;
+            earlier.ok_or_else(|| stale("that erasure"))?.target
+        }
+        (None, None) => return Err(anyhow!("Enter the person's identifier.").into()),
+    };
     form.require_confirmation()?;
-    let reason = form.word_without("reason", &person)?;
+    let reason = form.word_without("reason", form.get("person"))?;
     let approver = submission.user.actor.clone();
     let review = read_review(form)?;
     let was_warned = form.has("minimums");
 
     let shared = Arc::clone(&console);
     let change = async move {
-        require_erase_right(&client).await?;
+        let target = target.borrowed();
         let mut rules = Vec::new();
         if was_warned {
-            rules = Box::pin(early_erasure::rules_broken_by(&shared, &client, &person)).await?;
+            rules = Box::pin(early_erasure::rules_broken_by(&shared, &client, target)).await?;
         }
 
-        let target = ErasureTarget::Person(&person);
         let mut erasure = client
             .run_reviewed_erasure(target, &review, &reason, &approver)
             .await?;
@@ -134,7 +162,9 @@ pub(super) async fn confirm(
         Box::pin(early_erasure::resolve(&client, &rules, &reason)).await;
         Ok(describe_erasure(&erasure, &client))
     };
-    submission.once(&console, "/erase", change).await
+    submission
+        .once(&console, Action::Erase, "/erase", change)
+        .await
 }
 
 /// Reads the choice for each candidate that the form showed, or else the one for all of them.
@@ -159,9 +189,12 @@ fn describe_erasure(erasure: &Erasure, client: &Client) -> Outcome {
         _ => Status::Failed,
     };
 
-    let mut text = vec![erasure.summary()];
+    let mut text = vec![plain(&erasure.summary())];
     if let Some(first) = erasure.erased.first() {
-        text.push(format!("Recorded by {}.", first.recorded.entry.actor));
+        text.push(format!(
+            "Recorded by {}.",
+            Frame::current().person(&first.recorded.entry.actor)
+        ));
     }
     if let Some(error) = erasure.error() {
         text.push(format!("The cause: {}.", describe_cause(&error)));
@@ -169,14 +202,19 @@ fn describe_erasure(erasure: &Erasure, client: &Client) -> Outcome {
 
     let remaining = |reason| {
         let items = erasure.remaining_for(reason);
-        let line =
-            |item: &Remaining| format!("{}: {}", display_name(&item.subject), item.description);
+        let line = |item: &Remaining| {
+            format!(
+                "{}: {}",
+                display_name(&item.subject),
+                plain(&item.description)
+            )
+        };
         truncate_list(items.map(line).collect())
     };
     let erased = erasure.erased.iter().map(|value| {
         let entry = &value.recorded.entry;
         let name = display_name(&entry.subject);
-        let what = &value.description;
+        let what = plain(&value.description);
         let seq = entry.seq;
         format!("{name}: {what}, erased in entry {seq}")
     });
@@ -215,10 +253,8 @@ fn describe_erasure(erasure: &Erasure, client: &Client) -> Outcome {
     ];
 
     Outcome {
-        person: None,
-        status,
-        text: text.join(" "),
         details,
+        ..Outcome::new(status, text.join(" "))
     }
 }
 
@@ -244,7 +280,7 @@ fn describe_permanent_data(client: &Client) -> Vec<String> {
 }
 
 fn describe_gaps(gaps: &[Gap]) -> Vec<String> {
-    gaps.iter().map(Gap::to_string).collect()
+    gaps.iter().map(|gap| plain(&gap.to_string())).collect()
 }
 
 fn truncate_list(mut lines: Vec<String>) -> Vec<String> {
@@ -263,17 +299,45 @@ fn display_name(subject: &Subject) -> String {
     }
 }
 
-/// Rewrites a sentence that was made for a terminal.
-fn plain(text: &str) -> String {
-    with_plain_times(text).replace('`', "\"")
-}
-
 impl Preview {
-    pub(super) async fn load(console: &Console, user: &User, person: &str) -> anyhow::Result<Self> {
-        let request = user.client.preview_person_erasure(person);
+    pub(super) async fn of_person(
+        console: &Console,
+        user: &User,
+        person: &str,
+    ) -> anyhow::Result<Self> {
+        Ok(Self {
+            field: ("person", person.to_owned()),
+            name: person.to_owned(),
+            ..Self::load(console, user, ErasureTarget::Person(person)).await?
+        })
+    }
+
+    async fn of_unfinished(
+        console: &Console,
+        user: &User,
+        earlier: UnfinishedErasure,
+    ) -> anyhow::Result<Self> {
+        let preview = Self::load(console, user, earlier.target.borrowed()).await?;
+        Ok(Self {
+            field: ("request", earlier.seq.to_string()),
+            name: earlier.describe_target(),
+            reason: earlier.reason.unwrap_or(preview.reason),
+            ..preview
+        })
+    }
+
+    async fn load(
+        console: &Console,
+        user: &User,
+        target: ErasureTarget<'_>,
+    ) -> anyhow::Result<Self> {
+        let unreviewed = CandidateReview::default();
+        let request = user.client.preview_erasure(target, &unreviewed);
         let mut response = tokio::time::timeout(PREVIEW_TIMEOUT, request)
             .await
             .context("This identifier has too many cases for a preview")??;
+        Gap::ensure_no_missing_key(&response.not_covered)?;
+
         // The rules can also come from the console's file, and a dropped one still binds for a while.
         if let Ok(rules) = Rules::in_force(&console.replica, &console.folder).await {
             let binding = rules.binding()?;
@@ -281,13 +345,12 @@ impl Preview {
             response.minimums = minimums.await?;
         }
         let rows = candidates::rows(&response.candidates, &user.client).await?;
-        Self::new(response, rows, person, user)
+        Self::new(response, rows, user)
     }
 
     fn new(
         preview: ErasurePreview,
         candidates: Vec<CandidateRow>,
-        person: &str,
         user: &User,
     ) -> anyhow::Result<Self> {
         let is_cached = |(subject, _): &&(Subject, _)| matches!(subject, Subject::Fingerprint(_));
@@ -339,7 +402,9 @@ impl Preview {
         rows.truncate(LISTED_MAX);
 
         Ok(Self {
-            person: person.to_owned(),
+            field: Default::default(),
+            name: String::new(),
+            reason: DEFAULT_REASON.to_owned(),
             guard: HiddenFields::new(user),
             permanent: describe_permanent_data(&user.client),
             rows,

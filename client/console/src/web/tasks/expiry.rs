@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use anyhow::Context as _;
 use askama::Template;
 use axum::extract::State;
 use axum::response::Redirect;
@@ -10,6 +9,7 @@ use candor_client::Client;
 use candor_ledger::expiry::{CACHED, Obstacle, REQUESTS, UNJUDGED};
 use candor_records::mandate::Rating;
 use candor_records::names;
+use candor_records::settings::Section;
 use tokio::task::block_in_place;
 
 use super::runs::let_schedule_expire;
@@ -20,6 +20,7 @@ use crate::retention::expiry::pending::{self, Pending};
 use crate::retention::expiry::preview::{Preview, describe_cause};
 use crate::retention::expiry::{self, result};
 use crate::settings::confirm_retention;
+use crate::web::Action;
 use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, Submission};
 use crate::web::page::error::PageError;
@@ -71,23 +72,27 @@ pub(super) async fn confirm(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let form = &submission.fields;
+    let form = submission.fields.clone();
     if form.get("confirmed") != "yes" {
         let message = "Nothing was confirmed: state that you have read the rules.";
         return Err(invalid("confirmed", message).into());
     }
-    let revision = form.get("revision").parse::<u64>();
-    let revision = revision.context("The form names no revision.")?;
 
     let client = submission.user.client.clone();
     let shared = Arc::clone(&console);
     let change = async move {
+        let revision = Box::pin(client.settings())
+            .await?
+            .revision(Section::Retention);
+        form.require_seen(revision, "the rules")?;
         let (_, seq) = confirm_retention(&client, Some(revision)).await?;
         let text = format!("Revision {revision} is confirmed. Recorded in entry {seq}.");
         let outcome = Outcome::new(Status::Ok, text);
         Ok(Box::pin(let_schedule_expire(&shared, &client, outcome)).await)
     };
-    submission.once(&console, "/retention", change).await
+    submission
+        .once(&console, Action::Configure, "/retention", change)
+        .await
 }
 
 impl ExpirySection {

@@ -14,7 +14,6 @@ use candor_runtime::now;
 
 mod access;
 mod answers;
-pub(super) mod blocked;
 mod cache;
 mod cached;
 mod candidates;
@@ -33,6 +32,7 @@ mod rules_access;
 mod runs;
 mod savings;
 pub(super) mod storage;
+pub(super) mod unfinished;
 mod witnesses;
 
 use super::Console;
@@ -58,13 +58,13 @@ pub(crate) struct OutsideArgs {
 pub(super) struct Tasks {
     outside_args: OutsideArgs,
     runs: runs::Runs,
-    /// Serializes changes of the rules, the schedule, the prices and the drafts.
+    /// Serializes changes of the rules, the schedule, the prices, people, mandates and findings.
     pub(super) settings: tokio::sync::Mutex<()>,
     forecast: Cached<crate::retention::forecast::Forecast>,
     expiry: Cached<expiry::Figures>,
     outside: Cached<witnesses::OutsideEvidence>,
     records: Cached<Vec<ChecklistItem>>,
-    blocked: Cached<Vec<candor_client::internal::BlockedErasure>>,
+    unfinished: Cached<Vec<unfinished::UnfinishedErasure>>,
 }
 
 impl OutsideArgs {
@@ -94,7 +94,7 @@ impl Tasks {
             expiry: Cached::new(),
             outside: Cached::new(),
             records: Cached::new(),
-            blocked: Cached::new(),
+            unfinished: Cached::new(),
         })
     }
 }

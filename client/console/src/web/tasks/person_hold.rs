@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use axum::extract::State;
 use axum::response::Redirect;
 
-use super::retention::describe_hold_change;
+use super::retention::{describe_hold_change, hold_action};
 use crate::web::Shared;
 use crate::web::access::submission::Submission;
 use crate::web::page::error::PageError;
@@ -37,7 +37,9 @@ pub(super) async fn change(
                 "This person's cases are under a legal hold, also later ones.",
             )
         };
-        Ok(describe_hold_change(change, Status::Ok, text).about(person))
+        Ok(describe_hold_change(&change, Status::Ok, text).about(person))
     };
-    submission.once(&console, "/access-request", change).await
+    submission
+        .once(&console, hold_action(form), "/access-request", change)
+        .await
 }

@@ -25,6 +25,7 @@ use crate::sql::{Tables, number};
 use crate::web::access::session::User;
 use crate::web::monitoring::overview;
 use crate::web::page::error::{PageResult, render};
+use crate::web::page::frame::Frame;
 use crate::web::page::recent::newest_of_each_model;
 use crate::web::page::status::{Check, ChecklistItem, Status};
 use crate::web::page::unit::format_time;
@@ -409,7 +410,7 @@ fn check_approvers(judge: &Judge) -> Check {
         let text = "None is listed, so no approval counts as authorised. Name one under People.";
         return (Status::Attention, text.to_owned());
     }
-    let names = escape_text(Some(&approvers.join(", ")));
+    let names = Frame::current().persons(&approvers);
     (Status::Ok, format!("Approvals are accepted from {names}."))
 }
 
@@ -576,8 +577,42 @@ async fn check_retrieval(console: &Console, tables: &Tables) -> anyhow::Result<C
     })
 }
 
-/// Looks for a backup in the access trail, which only a token with `audit-all` replicates.
+/// Asks the nodes what the backup has reported to them.
 async fn check_backup(console: &Console) -> anyhow::Result<Check> {
+    let Some(entries) = candor_client::internal::backed_up(&console.replica.client).await? else {
+        return check_backup_in_trail(console).await;
+    };
+
+    let sql = format!("SELECT time FROM entries WHERE seq >= {entries} ORDER BY seq LIMIT 1");
+    let mut oldest_missing = None;
+    let set = |[recorded]: [Option<&str>; 1]| {
+        oldest_missing = Some(time(recorded)?);
+        Ok(())
+    };
+    let tables = console.view().await?.tables;
+    tables.each_row(&sql, Vec::new(), set).await?;
+
+    let Some(since) = oldest_missing else {
+        return Ok((
+            Status::Ok,
+            "The backup reports that it has every record.".to_owned(),
+        ));
+    };
+    let is_recent = since.0 + BACKUP_DAYS_MAX * DAY_MICROS > now().0;
+    let status = if is_recent {
+        Status::Ok
+    } else {
+        Status::Attention
+    };
+    let text = format!(
+        "The backup reports that it has every record until {}.",
+        with_age(since)
+    );
+    Ok((status, text))
+}
+
+/// Looks for a backup in the access trail, which only a token with `audit-all` replicates.
+async fn check_backup_in_trail(console: &Console) -> anyhow::Result<Check> {
     let snapshot = console.replica.snapshot()?;
     let trail = console
         .engine

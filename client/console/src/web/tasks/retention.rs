@@ -12,11 +12,14 @@ use super::cached::Dated;
 use super::expiry::ExpirySection;
 use super::rules_access::RulesAccess;
 use super::runs::RunRow;
+use super::runs::scheduling;
+use super::unfinished;
 use super::{escape_text, format_thousands, pluralize};
 use crate::reports::table::Table;
 use crate::retention::Rules;
 use crate::retention::forecast::Forecast;
 use crate::retention::schedule::{self, Schedule};
+use crate::web::Action;
 use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
 use crate::web::page::error::{PageError, PageResult, render};
@@ -24,7 +27,7 @@ use crate::web::page::form::{Fields, InField as _, invalid};
 use crate::web::page::frame::Frame;
 use crate::web::page::frame::url;
 use crate::web::page::status::Status;
-use crate::web::page::unit::format_time;
+use crate::web::page::unit::{format_time, sentence};
 use crate::web::{Console, Shared};
 use candor_records::names::display_subject;
 
@@ -93,10 +96,9 @@ pub(super) async fn page(
         .collect();
     let state = state.unwrap_or_default();
 
-    let is_administrator = console.may_administer().await?;
-    let may_write = Frame::current().may_write();
+    let frame = Frame::current();
+    let is_administrator = frame.may(Action::Configure);
     let revision = view.snapshot.settings.revision(Section::Schedule);
-    let has_recorded_rules = console.is_recorded(Section::Retention)?;
     let expiry = ExpirySection::load(&console, &user, &view.snapshot, is_administrator).await?;
 
     // The section on expiry has the same form.
@@ -110,8 +112,8 @@ pub(super) async fn page(
         confirmable,
         expiry,
         may_edit_rules: RulesAccess::of(&console).await?.may_save,
-        may_schedule: is_administrator || (may_write && !has_recorded_rules),
-        may_switch_off: is_administrator || (may_write && revision == 0),
+        may_schedule: frame.may(scheduling(&console, true)?),
+        may_switch_off: frame.may(scheduling(&console, false)?),
         revision,
         outcome: done.outcome(&console, &user),
         errors,
@@ -129,8 +131,11 @@ pub(super) async fn hold(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
+    let action = hold_action(&submission.fields);
     let change = hold_by(&submission);
-    submission.once(&console, "/retention", change).await
+    submission
+        .once(&console, action, "/retention", change)
+        .await
 }
 
 /// Like [`hold`], from the page of the case.
@@ -139,8 +144,17 @@ pub(super) async fn hold_case(
     submission: Submission,
 ) -> Result<Redirect, PageError> {
     let page = url("/case", &[("id", submission.fields.get("id"))]);
+    let action = hold_action(&submission.fields);
     let change = hold_by(&submission);
-    submission.once(&console, &page, change).await
+    submission.once(&console, action, &page, change).await
+}
+
+pub(super) fn hold_action(form: &Fields) -> Action {
+    if form.get("action") == "lift" {
+        Action::LiftHold
+    } else {
+        Action::SetHold
+    }
 }
 
 fn hold_by(submission: &Submission) -> impl Future<Output = anyhow::Result<Outcome>> + use<> {
@@ -209,32 +223,32 @@ async fn change_hold(client: Client, approver: String, form: Fields) -> anyhow::
         }
     };
 
-    Ok(describe_hold_change(change, status, &text))
+    Ok(describe_hold_change(&change, status, &text))
 }
 
 pub(super) fn describe_hold_change(
-    change: candor_client::HoldChange,
+    change: &candor_client::HoldChange,
     status: Status,
     text: &str,
 ) -> Outcome {
     let seq = change.recorded.seq();
-    let actor = &change.recorded.entry.actor;
-    let waiting = change.waiting.iter().map(ToString::to_string).collect();
+    let actor = Frame::current().person(&change.recorded.entry.actor);
+    let warnings = change.warnings.iter().map(|warning| sentence(warning));
+    let name = |case| {
+        display_subject(case)
+            .trim_start_matches("decision:")
+            .to_owned()
+    };
     Outcome {
-        person: None,
-        status,
-        text: format!("{text} Recorded in entry {seq}, by {actor}."),
+        next_steps: change.waiting.iter().map(unfinished::next_step).collect(),
         details: vec![
-            ("Check this", change.warnings),
-            (
-                "Also changed",
-                change.cases.iter().map(display_subject).collect(),
-            ),
-            (
-                "Erasures that waited for this hold, and must be repeated",
-                waiting,
-            ),
+            ("Check this", warnings.collect()),
+            ("Also changed", change.cases.iter().map(name).collect()),
         ],
+        ..Outcome::new(
+            status,
+            format!("{text} Recorded in entry {seq}, by {actor}."),
+        )
     }
 }
 

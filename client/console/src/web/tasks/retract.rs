@@ -12,6 +12,7 @@ use candor_records::view::Record;
 use serde::Deserialize;
 
 use super::escape_text;
+use crate::web::Action;
 use crate::web::Shared;
 use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
@@ -157,5 +158,7 @@ pub(super) async fn confirm(
         "/case/retract",
         &["id", "run", "entry"].map(|name| (name, form.get(name))),
     );
-    submission.once(&console, &page, change).await
+    submission
+        .once(&console, Action::Retract, &page, change)
+        .await
 }

@@ -23,13 +23,17 @@ use crate::retention::minimums::Minimums;
 use crate::retention::{FILE, PRESETS, Rule, Rules, schedule};
 use crate::settings::Change;
 use crate::sql::window::{Part, Source};
+use crate::web::Action;
 use crate::web::access::administrator;
+use crate::web::access::seen::stale;
 use crate::web::access::session::User;
-use crate::web::access::submission::{HiddenFields, Outcome, Submission, require_erase_right};
+use crate::web::access::submission::{HiddenFields, Outcome, Submission};
 use crate::web::page::error::{PageError, PageResult, render};
 use crate::web::page::form::{Fields, InField as _, InvalidInput};
 use crate::web::page::status::Status;
 use crate::web::{Console, Shared};
+
+const RULES: &str = "the rules in force";
 
 const RULES_MAX: usize = 50;
 
@@ -112,7 +116,8 @@ pub(super) async fn change(
     let form = &submission.fields;
     let rows = RuleInput::from_form(form);
     let parsed = parse(&rows, form.get("replica-days"));
-    let base = form.get("base").to_owned();
+    let settings = console.replica.settings()?;
+    let base = base_of(&settings, &console.folder)?;
     let days = form.get("replica-days").to_owned();
     let mut page = RulesPage::new(&console, &submission.user, rows, days, base.clone()).await?;
     page.expiry = ExpiryInput {
@@ -120,8 +125,8 @@ pub(super) async fn change(
         grace_days: form.get("grace-days").to_owned(),
     };
 
-    let settings = console.replica.settings()?;
     let checked = parsed.and_then(|mut retention| {
+        form.require_seen(&base, RULES)?;
         let mut change = None;
         ensure!(
             page.saves_to_ledger || !page.expiry.is_on,
@@ -146,8 +151,11 @@ pub(super) async fn change(
     let plan = match checked {
         Ok((rules, change)) if form.get("save") == rules.digest()? => {
             let client = submission.user.client.clone();
+            let action = Action::to_save(page.saves_to_ledger);
             let save = save(Arc::clone(&console), client, rules, change, base);
-            let saved = submission.once(&console, "/retention", save).await?;
+            let saved = submission
+                .once(&console, action, "/retention", save)
+                .await?;
             return Ok(saved.into_response());
         }
         Ok((rules, _)) => Plan::compute(&console, &rules).await,
@@ -201,17 +209,14 @@ async fn save(
     change: Option<Change>,
     base: String,
 ) -> anyhow::Result<Outcome> {
-    require_erase_right(&client).await?;
     // A posted digest does not prove that the conditions were ever checked.
     super::retention::forecast(&console, &rules).await?;
 
     let folder = &console.folder;
     let _changing = console.tasks.settings.lock().await;
-    ensure!(
-        base_of(&*console.replica.settings()?, folder)? == base,
-        "Someone changed the rules while you edited them, and nothing was saved. Open the editor \
-         again."
-    );
+    if base_of(&*console.replica.settings()?, folder)? != base {
+        return Err(stale(RULES));
+    }
 
     // This notes the minimums of the file that is about to be replaced.
     Box::pin(Minimums::load(&console.replica, folder)).await?;

@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use candor_records::settings::Section;
 
 use crate::retention::FILE;
+use crate::web::Action;
 use crate::web::Console;
 use crate::web::page::frame::Frame;
 
@@ -17,7 +18,6 @@ pub(super) struct RulesAccess {
 
 impl RulesAccess {
     pub(super) async fn of(console: &Console) -> anyhow::Result<Self> {
-        let is_administrator = console.may_administer().await?;
         let is_recorded = console.is_recorded(Section::Retention)?;
         // Only `settings import` moves a file's rules into the ledger.
         let has_file = !read_rules_file(&console.folder)?.is_empty();
@@ -25,7 +25,7 @@ impl RulesAccess {
 
         Ok(Self {
             saves_to_ledger,
-            may_save: is_administrator || (!saves_to_ledger && Frame::current().may_write()),
+            may_save: Frame::current().may(Action::to_save(saves_to_ledger)),
         })
     }
 }

@@ -24,8 +24,9 @@ use crate::retention::schedule::{self, Run, Schedule, follows_another_run, next_
 use crate::retention::{DAY_MICROS, Rules};
 use crate::settings::Change;
 use crate::sql::{Engine, Limits};
+use crate::web::Action;
 use crate::web::access::administrator::save;
-use crate::web::access::submission::{Outcome, Submission, require_erase_right, wait_for_replica};
+use crate::web::access::submission::{Outcome, Submission, wait_for_replica};
 use crate::web::page::error::{PageError, describe_error};
 use crate::web::page::form::Fields;
 use crate::web::page::status::Status;
@@ -91,19 +92,17 @@ pub(super) async fn run_now(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let form = &submission.fields;
+    let form = submission.fields.clone();
     let client = submission.user.client.clone();
     form.require_confirmation()?;
     let approver = submission.user.actor.clone();
-    let rules = form.get("rules").to_owned();
 
     let shared = Arc::clone(&console);
     let change = async move {
-        require_erase_right(&client).await?;
-        require_same_rules(
-            &Rules::in_force(&shared.replica, &shared.folder).await?,
-            &rules,
-        )?;
+        let rules = Rules::in_force(&shared.replica, &shared.folder)
+            .await?
+            .digest()?;
+        form.require_seen(&rules, "the rules")?;
 
         let running = Arc::clone(&shared.tasks.runs.running).try_lock_owned();
         let job = Job {
@@ -122,10 +121,20 @@ pub(super) async fn run_now(
         let text = format!("{}. {}", row.state, row.result);
         Ok(Outcome::new(row.status, text))
     };
-    submission.once(&console, "/retention", change).await
+    submission
+        .once(&console, Action::Erase, "/retention", change)
+        .await
 }
 
-/// Switches the schedule on or off.
+/// Returns the action of switching the schedule. With rules in the ledger, a new one is saved there too.
+pub(super) fn scheduling(console: &Console, switches_on: bool) -> anyhow::Result<Action> {
+    let follows_rules = switches_on && console.is_recorded(Section::Retention)?;
+    Ok(Action::to_save(
+        follows_rules || console.is_recorded(Section::Schedule)?,
+    ))
+}
+
+/// Switches the schedule on or off. Switching it off is never stale, because that only keeps things.
 pub(super) async fn switch(
     State(console): Shared,
     submission: Submission,
@@ -133,20 +142,22 @@ pub(super) async fn switch(
     let form = submission.fields.clone();
     let client = submission.user.client.clone();
     let approver = submission.user.actor.clone();
+    let action = scheduling(&console, form.get("action") == "on")?;
     let shared = Arc::clone(&console);
     let change = async move {
-        require_erase_right(&client).await?;
         let _changing = shared.tasks.settings.lock().await;
         match form.get("action") {
             "on" => switch_on(&shared, &client, approver, &form).await,
             "off" if shared.is_recorded(Section::Schedule)? => {
-                record_schedule(&shared, &client, &form, &settings::Schedule::default()).await
+                record_schedule(&shared, &client, &settings::Schedule::default()).await
             }
             "off" => switch_off(&shared, &client).await,
             _ => bail!("Choose whether to switch the schedule on or off."),
         }
     };
-    submission.once(&console, "/retention", change).await
+    submission
+        .once(&console, action, "/retention", change)
+        .await
 }
 
 async fn switch_on(
@@ -164,13 +175,15 @@ async fn switch_on(
         .context("Choose a daily or a weekly schedule.")?;
     let hour = form.get("hour").parse().ok().filter(|hour: &u8| *hour < 24);
     let hour = hour.context("Choose an hour from 0 to 23.")?;
-    require_same_rules(
-        &Rules::in_force(&console.replica, &console.folder).await?,
-        form.get("rules"),
+    let rules = Rules::in_force(&console.replica, &console.folder).await?;
+    let revision = console.replica.settings()?.revision(Section::Schedule);
+    form.require_seen(
+        format!("{revision}.{}", rules.digest()?),
+        "the rules or their schedule",
     )?;
 
     let console_client = &console.replica.client;
-    require_erase_right(console_client).await.map_err(|error| {
+    Action::Erase.require(console_client).await.map_err(|error| {
         anyhow!(
             "The schedule stays off. It erases with the console's own token, which needs the right \
              `write`: ask an operator to add it. The cause: {}",
@@ -184,7 +197,7 @@ async fn switch_on(
             hour,
             approver: Some(approver),
         };
-        let outcome = record_schedule(console, client, form, &schedule).await?;
+        let outcome = record_schedule(console, client, &schedule).await?;
         return Ok(Box::pin(let_schedule_expire(console, client, outcome)).await);
     }
 
@@ -218,10 +231,9 @@ async fn switch_on(
 async fn record_schedule(
     console: &Arc<Console>,
     client: &Client,
-    form: &Fields,
     schedule: &settings::Schedule,
 ) -> anyhow::Result<Outcome> {
-    let base = form.get("revision").parse().unwrap_or(0);
+    let base = console.replica.settings()?.revision(Section::Schedule);
     let outcome = save(&Change::of(base, schedule)?, client).await?;
 
     // The change is made. If this fails, the next tick of the schedule catches up.
@@ -447,7 +459,7 @@ impl Job {
         // A console that cannot erase must not keep another from it.
         let is_shared = run.is_scheduled && console.is_recorded(Section::Schedule)?;
         if is_shared {
-            require_erase_right(client).await?;
+            Action::Erase.require(client).await?;
         }
 
         let fields = json!({

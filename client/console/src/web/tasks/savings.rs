@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::ops::Add as _;
 use std::sync::Arc;
 
-use anyhow::ensure;
 use askama::Template;
 use axum::extract::State;
 use axum::response::Redirect;
 
 use super::{count, format_thousands, pluralize, record_task};
+use crate::web::Action;
 use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, Submission};
 use crate::web::monitoring::panels::{Tile, change};
@@ -251,11 +251,7 @@ pub(super) async fn save(
     let change = async move {
         let _changing = shared.tasks.settings.lock().await;
         let mut prices = Prices::read(&shared.folder)?;
-        ensure!(
-            prices.digest()? == form.get("base"),
-            "Someone changed the prices while you edited them, and nothing was saved. Reload the \
-             page."
-        );
+        form.require_seen(prices.digest()?, "the prices")?;
         prices.apply(&form)?;
 
         // Negotiated prices are confidential, so the ledger gets only their digest.
@@ -270,7 +266,9 @@ pub(super) async fn save(
         let text = format!("The prices are saved. Recorded in entry {seq}, by {actor}.");
         Ok(Outcome::new(Status::Ok, text))
     };
-    submission.once(&console, "/cache", change).await
+    submission
+        .once(&console, Action::ChangeFiles, "/cache", change)
+        .await
 }
 
 impl ModelUsage {

@@ -48,7 +48,12 @@ fn nothing_is_served_without_a_session_and_a_session_ends_with_its_token() {
             for path in paths.split(' ') {
                 for browser in [&stranger, &guesser] {
                     let page = browser.send(method, path, FIELDS).await;
-                    assert_eq!(page.header("location"), "/sign-in", "{method} {path}");
+                    let unsent = if method == "POST" { "?unsent=1" } else { "" };
+                    assert_eq!(
+                        page.header("location"),
+                        format!("/sign-in{unsent}"),
+                        "{path}"
+                    );
                     assert_contains(page.header("content-security-policy"), "default-src 'none'");
                 }
             }
@@ -134,9 +139,9 @@ fn a_change_needs_the_form_token_of_its_session_and_the_consoles_own_origin() {
         }
 
         let own = user.with("origin", "http://localhost:7490");
-        own.post("/savings", &signed)
+        own.post("/savings", &format!("{signed}&seen=0"))
             .await
-            .expect(422, "Someone changed the prices");
+            .expect(422, "the prices changed after");
     });
 }
 

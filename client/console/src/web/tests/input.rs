@@ -10,10 +10,11 @@ use crate::web::page::frame::url;
 fn an_invalid_form_or_address_is_refused_with_its_reason() {
     with_ledger(async |ledger| {
         ledger.add(json!({"id": "a", "kind": "inference", "model": "m"}));
+        ledger.add(json!({"id": "b"}));
         let user = Browser::new(&ledger).await.signed_in().await;
         let token = user.hidden("token").await;
-        let base = user.hidden("base").await;
-        let review = "/case id=a&form=1&prediction=";
+
+        let review = "/case id=b&form=1&prediction=";
         let access = "/access-request/answered person=ann";
         let erase = "/erase/confirm person=bo@example.com";
         let draft = "/model/draft name=m&version=1";
@@ -39,7 +40,7 @@ fn an_invalid_form_or_address_is_refused_with_its_reason() {
             (erase, "confirmed=yes&reason=", "Enter the reason"),
             (draft, "until=2001-01-01", "in the past"),
             (draft, "other={\"bound\":[]}", "unknown field"),
-            (approve, "confirmed=yes&draft=0", "changed the draft"),
+            (approve, "confirmed=yes&seen=0", "its draft changed after"),
             (document, "kind=a&url=javascript:1", "starts with https"),
             (prices, "input-1=", "Enter both prices"),
             (prices, "input-1=-1", "is not a price"),
@@ -68,9 +69,7 @@ fn an_invalid_form_or_address_is_refused_with_its_reason() {
             ),
         ] {
             let (path, form) = form.split_once(' ').unwrap();
-            let page = user
-                .post(path, &format!("{form}&{more}&{token}&{base}"))
-                .await;
+            let page = user.post(path, &format!("{form}&{more}&{token}")).await;
             page.expect(422, expected);
         }
 

@@ -14,6 +14,7 @@ use candor_records::findings::violations;
 use candor_records::mandate::{Approvals, Finding, Judgement, Rating, judge};
 use candor_records::review::ReviewAction;
 use candor_records::schema::{RecordKind, field};
+use candor_records::view::Record;
 use candor_runtime::now;
 
 use crate::governance::Judge;
@@ -36,6 +37,8 @@ pub(super) struct Consequence {
     pub(super) after: Rating,
     /// The reasons for the violations that the review itself would be. They are escaped.
     pub(super) violations: Vec<String>,
+    /// Whether a stop would stand afterwards.
+    pub(super) is_stopped: bool,
 }
 
 impl<'s> CaseJudge<'s> {
@@ -91,12 +94,14 @@ impl<'s> CaseJudge<'s> {
         )
     }
 
-    /// Returns the latest decision or review, by which a review names the state that its author saw.
-    pub(super) fn state(&self) -> Seq {
-        let case = self.case();
-        let latest = case
-            .records()
-            .rfind(|record| record.is_a(RecordKind::Decision) || record.is_a(RecordKind::Review));
+    pub(super) fn is_stopped(&self) -> bool {
+        self.approvals.is_stopped(&self.case())
+    }
+
+    /// Returns the latest record of one of these kinds.
+    pub(super) fn latest(&self, kinds: &[RecordKind]) -> Seq {
+        let mut records = self.entries.iter().filter_map(|entry| Record::of(entry));
+        let latest = records.rfind(|record| kinds.iter().any(|kind| record.is_a(*kind)));
         latest.map(|record| record.entry.seq).unwrap_or_default()
     }
 
@@ -136,6 +141,7 @@ impl<'s> CaseJudge<'s> {
             before: before.rating(),
             after: after.rating(),
             violations: reasons,
+            is_stopped: self.approvals.is_stopped(&Case::new(entries)),
         })
     }
 

@@ -14,11 +14,11 @@ use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::expiry;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::{roles, settings};
-use candor_records::review::ReviewAction;
 use candor_records::transcript::Transcript;
 use candor_records::view::Record;
 use serde::Deserialize;
 
+mod choices;
 pub(super) mod consequence;
 pub(in crate::web) mod conversation;
 pub(in crate::web) mod review;
@@ -50,7 +50,7 @@ struct CasePage {
     name: String,
     outcome: Option<Outcome>,
     summary: CaseSummary,
-    findings: CaseFindings,
+    findings: Option<CaseFindings>,
     conversation: Option<Conversation>,
     timeline: Timeline,
     tree: Option<Tree>,
@@ -137,9 +137,11 @@ pub(in crate::web) async fn timeline(
     let judgement = judge.verdict();
     let checkpoint = trail.checkpoint.as_ref();
     let as_of = checkpoint.map(|checkpoint| as_of(checkpoint, Seq(0)));
+    let review = ReviewForm::new(&judge);
+    let may_file = !review.buttons.is_empty() && review.objection.is_none();
     let findings = match &trail.subject {
-        Subject::Decision(id) => console.case_findings(&user, id).await,
-        _ => CaseFindings::default(),
+        Subject::Decision(id) => Some(console.case_findings(&user, id, may_file).await),
+        _ => None,
     };
 
     let page = CasePage {
@@ -150,7 +152,7 @@ pub(in crate::web) async fn timeline(
         conversation,
         timeline,
         tree,
-        review: ReviewForm::new(&judge),
+        review,
         other_cases: other_cases(&user.client, &params.id, trail).await?,
         is_held: trail.hold().is_some(),
         shows_contents: params.contents.is_some(),

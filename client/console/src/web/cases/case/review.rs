@@ -2,17 +2,19 @@
 
 use std::sync::Arc;
 
-use anyhow::ensure;
 use axum::extract::State;
 use axum::response::Redirect;
 use candor_client::{ChangeOptions, NewRecord};
-use candor_ledger::canonical::Object;
 use candor_ledger::entry::Subject;
+use candor_ledger::escape::escaped;
+use candor_ledger::ids::Seq;
 use candor_records::mandate::Rating;
 use candor_records::review::ReviewAction;
 use candor_records::schema::{RecordFields, RecordKind, field};
 
+use super::choices::{Button, Choice, Standing};
 use super::consequence::{CaseJudge, Consequence};
+use crate::web::Action;
 use crate::web::Shared;
 use crate::web::access::submission::{Outcome, Submission};
 use crate::web::page::error::PageError;
@@ -23,17 +25,37 @@ use crate::web::page::status::Status;
 /// The checkbox with which a user insists on a review that is a violation.
 const DESPITE_VIOLATION: &str = "despite-violation";
 
-/// What the form tells its user about the case's mandate.
+const NEEDS_ANOTHER: &str = "Only a reviewer who did not make this decision can lift the stop.";
+
+/// The records that can change what a reviewer decides.
+const TELLING: &[RecordKind] = &[
+    RecordKind::Decision,
+    RecordKind::Review,
+    RecordKind::Outcome,
+    RecordKind::ImportRetraction,
+    RecordKind::Inference,
+    RecordKind::Tool,
+];
+
+/// Those that can change whether to stop. An agent that goes on calling must not prevent its stop.
+const TELLING_FOR_STOP: &[RecordKind] = &[
+    RecordKind::Decision,
+    RecordKind::Review,
+    RecordKind::Outcome,
+];
+
+/// What the form offers, and what it tells its user about the case's mandate.
 #[derive(Default)]
 pub(super) struct ReviewForm {
-    /// The [state](CaseJudge::state) that the page shows.
-    pub(super) seen: u64,
+    /// The latest of the [`TELLING`] records that the page shows.
+    pub(super) seen: Seq,
     /// Whether the case was opened from the queue, so that the next one follows.
     pub(super) is_in_queue: bool,
-    /// The result that stands, if there is one.
-    pub(super) standing: Option<String>,
-    /// The other results that the mandate allows, if it lists them.
-    pub(super) results: Option<Vec<String>>,
+    pub(super) is_stopped: bool,
+    pub(super) buttons: Vec<Button>,
+    pub(super) other_buttons: Vec<Button>,
+    /// The label of the button for a typed result, unless the mandate lists the results.
+    pub(super) typed_result: Option<&'static str>,
     /// Why any review by this user would be a violation.
     pub(super) objection: Option<String>,
     /// How this user's review would change the verdict.
@@ -43,23 +65,36 @@ pub(super) struct ReviewForm {
 impl ReviewForm {
     pub(super) fn new(judge: &CaseJudge<'_>) -> Self {
         let frame = Frame::current();
-        let mut form = Self::default();
-        if !frame.may_review() {
-            return form;
-        }
-        form.is_in_queue = !frame.param("queue").is_empty();
-        form.seen = judge.state().0;
-        form.standing = judge.case().result().map(|result| result.to_string());
-        form.results = judge.allowed_results();
-        if let Some(results) = &mut form.results {
-            results.retain(|result| Some(result) != form.standing.as_ref());
+        if !frame.may(Action::Review) {
+            return Self::default();
         }
 
-        if let Some(consequence) = judge.confirmation(frame.actor()) {
-            form.objection = describe_violation(&consequence);
-            form.effect = describe_effect(&consequence);
+        let standing = Standing::of(judge);
+        let allowed = judge.allowed_results();
+        let consequence = judge.confirmation(frame.actor());
+        let may_go_on = consequence.as_ref().is_none_or(|after| !after.is_stopped);
+
+        let typed_result = if standing.is_stopped() {
+            "Lift the stop and decide this"
+        } else {
+            "Change to this decision"
+        };
+        let effect = match &consequence {
+            _ if !may_go_on => Some(NEEDS_ANOTHER.to_owned()),
+            // The buttons of a stopped case differ too much to share a forecast.
+            Some(consequence) if !standing.is_stopped() => describe_effect(consequence),
+            _ => None,
+        };
+        Self {
+            seen: judge.latest(TELLING),
+            is_in_queue: !frame.param("queue").is_empty(),
+            is_stopped: standing.is_stopped(),
+            buttons: standing.buttons(allowed.as_deref(), may_go_on),
+            other_buttons: standing.other_buttons(),
+            typed_result: (allowed.is_none() && may_go_on).then_some(typed_result),
+            objection: consequence.as_ref().and_then(describe_violation),
+            effect,
         }
-        form
     }
 }
 
@@ -79,7 +114,7 @@ fn describe_effect(consequence: &Consequence) -> Option<String> {
         return None;
     }
 
-    let change = format!("Your review would change the verdict from “{before}” to “{after}”.");
+    let change = format!("Confirming would change the verdict from “{before}” to “{after}”.");
     if *after == Rating::AsStated {
         return Some(format!("{change} A Yes needs independent, timely records."));
     }
@@ -105,49 +140,65 @@ pub(in crate::web) async fn record(
     // A script names no page on which it could be asked, and means its request.
     let is_confirmed = form.get(DESPITE_VIOLATION) == "yes" || !form.has("page");
     let frame = Frame::current();
-    let seen = parse_seen(&form)?;
     let shared = Arc::clone(&console);
     let change = async move {
-        let mut record = review_record(&form, &subject, &reviewer, false)?;
-
         // Of two reviewers who send the same case at once, the second must see the first's review.
         let _turn = shared.reviewers.turn_for(&subject).await;
-        if seen.is_some() || !is_confirmed || form.optional("prediction").is_some() {
-            // The case, its mandate or the user's role may have changed since the page was shown.
-            let story = Box::pin(client.story(&subject, false)).await?;
-            let judge = CaseJudge::new(&story, &shared)?;
-            ensure!(
-                seen.is_none_or(|seen| seen >= judge.state().0),
-                "Nothing was recorded: the case was decided or reviewed again since you opened it. \
-                 Read it as it stands now, and then record your review."
-            );
+        let story = Box::pin(client.story(&subject, false)).await?;
+        let judge = CaseJudge::new(&story, &shared)?;
+        let standing = Standing::of(&judge);
+        let choice = parse_choice(&form, &standing)?;
 
-            let standing = judge.case().result().map(|result| result.to_string());
-            let chosen = form.optional("prediction");
-            let changes_result = standing.zip(chosen).is_some_and(|(old, new)| old != new);
-            record = review_record(&form, &subject, &reviewer, changes_result)?;
-            if !is_confirmed {
-                refuse_violation(&judge, frame.actor(), client.ledger_fields(&record))?;
-            }
+        let is_stop = choice.action == ReviewAction::Stop;
+        let telling = if is_stop { TELLING_FOR_STOP } else { TELLING };
+        form.require_seen_entry(judge.latest(telling), describe_news(&judge, telling))?;
+
+        let (label, done) = standing.describe(&choice);
+        if standing.needs_reason(&choice) && form.get("reason").is_empty() {
+            let message = format!("A reason is required. Enter it, and choose again: {label}.");
+            return Err(invalid("reason", message));
         }
+        let record = review_record(&form, &subject, &reviewer, &choice)?;
+        let consequence = judge.consequence(frame.actor(), client.ledger_fields(&record));
+        if !is_confirmed {
+            refuse_violation(consequence.as_ref())?;
+        }
+        let stays_stopped = consequence.is_some_and(|after| after.is_stopped);
+        let is_lifting = standing.is_stopped() && !is_stop;
 
         let entry = client.add_record(record, ChangeOptions::default()).await?;
-        let seq = entry.seq();
-        let actor = frame.person(&entry.entry.actor);
-        let text = format!("The review is recorded in entry {seq}, under the name {actor}.");
-        Ok(Outcome::new(Status::Ok, text))
+        let case = escaped(form.get("id"));
+        let receipt = format!(
+            "The review is recorded in entry {}, under the name {}.",
+            entry.seq(),
+            frame.person(&entry.entry.actor)
+        );
+        Ok(if is_lifting && stays_stopped {
+            Outcome::new(
+                Status::Attention,
+                format!("Case {case} stays stopped. {receipt}"),
+            )
+        } else {
+            Outcome::new(Status::Ok, format!("Case {case}: you {done}. {receipt}"))
+        })
     };
-    submission.once(&console, &page, change).await
+    submission
+        .once(&console, Action::Review, &page, change)
+        .await
 }
 
-fn parse_seen(form: &Fields) -> anyhow::Result<Option<u64>> {
-    Ok(form.optional("seen").map(|text| text.parse()).transpose()?)
+/// Names the case by its latest news, in case the reviewer has not seen that.
+fn describe_news(judge: &CaseJudge<'_>, kinds: &[RecordKind]) -> &'static str {
+    match kinds.iter().max_by_key(|kind| judge.latest(&[**kind])) {
+        Some(RecordKind::Review) => "the case, which somebody has just reviewed,",
+        Some(RecordKind::Outcome) => "the case, which has a new outcome,",
+        Some(RecordKind::Decision) => "the case, which was decided again,",
+        _ => "the case",
+    }
 }
 
-/// Fails if a review with these fields would be a violation.
-fn refuse_violation(judge: &CaseJudge<'_>, actor: &str, fields: Object) -> anyhow::Result<()> {
-    let consequence = judge.consequence(actor, fields);
-    match consequence.as_ref().and_then(describe_violation) {
+fn refuse_violation(consequence: Option<&Consequence>) -> anyhow::Result<()> {
+    match consequence.and_then(describe_violation) {
         Some(text) => Err(invalid(
             DESPITE_VIOLATION,
             format!("Nothing was recorded. {text}"),
@@ -156,12 +207,27 @@ fn refuse_violation(judge: &CaseJudge<'_>, actor: &str, fields: Object) -> anyho
     }
 }
 
-/// A result's button names no action. Whoever changes the result overrides, whatever they call it.
-fn parse_action(form: &Fields, changes_result: bool) -> anyhow::Result<ReviewAction> {
-    match ReviewAction::parse(form.get("action")) {
-        Some(action) if action.is_override() || !changes_result => Ok(action),
-        _ if form.optional("prediction").is_some() => Ok(ReviewAction::Override),
-        _ => Err(invalid("action", "Select an action.")),
+/// Reads the button that was pressed. A typed decision counts only with its own button.
+fn parse_choice(form: &Fields, standing: &Standing) -> anyhow::Result<Choice> {
+    let action = ReviewAction::parse(form.get("action"));
+    match (action, form.optional("result"), form.optional("prediction")) {
+        (None, Some(result), None) | (Some(ReviewAction::Override), None, Some(result)) => {
+            Ok(standing.deciding(result))
+        }
+        (Some(ReviewAction::Override), _, None) => Err(invalid(
+            "prediction",
+            "An override requires the new decision.",
+        )),
+        (Some(action), None, None) => Ok(Choice {
+            action,
+            result: None,
+        }),
+        (None, None, _) => Err(invalid("action", "Select an action.")),
+        _ => {
+            let message = "Nothing was recorded: you entered a new decision, but pressed another \
+                           button. Clear it, or press the button below it.";
+            Err(invalid("prediction", message))
+        }
     }
 }
 
@@ -170,29 +236,19 @@ fn review_record(
     form: &Fields,
     subject: &Subject,
     reviewer: &str,
-    changes_result: bool,
+    choice: &Choice,
 ) -> anyhow::Result<NewRecord> {
-    let action = parse_action(form, changes_result)?;
-    let reason = form.optional("reason");
-    if reason.is_none() && action.is_override() {
-        return Err(invalid("reason", "A reason is required for this action."));
-    }
-    if form.get("prediction").is_empty() && action == ReviewAction::Override {
-        let message = "An override requires the new decision.";
-        return Err(invalid("prediction", message));
-    }
-
     let fields = RecordFields::new(RecordKind::Review)
-        .with(field::REVIEW_ACTION, action)
+        .with(field::REVIEW_ACTION, choice.action)
         .with(field::REVIEWER, reviewer)
-        .with_optional(field::CANDOR_SEEN, parse_seen(form)?)
-        .with_optional(field::PREDICTION, form.optional("prediction"))
+        .with_optional(field::CANDOR_SEEN, form.seen_entry().map(|seq| seq.0))
+        .with_optional(field::PREDICTION, choice.result.clone())
         .with_optional(
             field::REASON_CODE,
             form.has("contested").then_some("contested"),
         );
     let record = NewRecord::typed(subject.clone(), fields)?;
-    Ok(match reason {
+    Ok(match form.optional("reason") {
         Some(reason) => record.with("reason", "text/plain; charset=utf-8", reason),
         None => record,
     })

@@ -89,6 +89,14 @@ fn headline(case: &Case<'_>, calls: usize) -> String {
             format!("Decided: “{}”", escaped(&ending))
         }
         (Some(ending), _) if case.decision().is_some() => format!("Decided: {}", escaped(&ending)),
+        // A chat has no decision that a review could have taken away.
+        (Some(_), 1..) if let Some(review) = case.final_reviews().pop() => {
+            format!(
+                "{}, {}",
+                pluralize(calls, "model call"),
+                escaped(&review.phrase())
+            )
+        }
         (Some(ending), _) => format!("No decision stands: {}", escaped(&ending)),
         (None, 0) => "No decision is recorded".to_owned(),
         (None, calls) => pluralize(calls, "model call"),

@@ -12,6 +12,7 @@ use candor_records::view::Record;
 
 use super::trails::omitted_reads;
 use crate::internal_records::is_internal;
+use crate::web::page::frame::Frame;
 use crate::web::page::unit::with_plain_times;
 
 /// The chapters that are about something else than the case.
@@ -88,7 +89,7 @@ impl Timeline {
         let section = |Chapter { heading, steps }| TimelineSection {
             heading,
             is_folded: BACKGROUND.contains(&heading) || (heading == STEPS && !shows_steps),
-            steps: steps.iter().map(Step::new).collect(),
+            steps: steps.iter().map(|step| Step::new(step, story)).collect(),
         };
 
         let mut verification = vec![story.verdict().trim().to_owned()];
@@ -146,7 +147,8 @@ impl CachedCall {
 }
 
 impl Step {
-    fn new(step: &candor_client::Step) -> Self {
+    fn new(step: &candor_client::Step, story: &Story) -> Self {
+        let frame = Frame::current();
         let escape_detail = |(label, value): &(String, String)| {
             let lines: Vec<_> = value
                 .lines()
@@ -154,6 +156,7 @@ impl Step {
                 .collect();
             let value = match label.as_str() {
                 "recorded" | "recorded late" => with_plain_times(&lines.join("\n")),
+                "recorded by" | "stated by" => frame.person(value),
                 _ => lines.join("\n"),
             };
             (escaped(label).to_string(), value)
@@ -161,8 +164,19 @@ impl Step {
         let details = step.details.iter().map(escape_detail);
         let (technical, facts) = details.partition(|(label, value)| is_technical(label, value));
 
+        // A name that a record only states gets no displayed name.
+        let events = &story.trail.entries;
+        let own = events.binary_search_by_key(&step.seq, |event| event.entry.seq);
+        let actor = own.ok().and_then(|at| Some(&events.get(at)?.entry.actor));
+        let headline = match (actor, step.headline.split_once(' ')) {
+            (Some(actor), Some((first, rest))) if first == actor => {
+                format!("{} {}", frame.person(actor), escaped(rest))
+            }
+            _ => escaped(&step.headline).to_string(),
+        };
+
         Self {
-            headline: escaped(&step.headline).to_string(),
+            headline,
             time: with_plain_times(&step.time),
             seq: step.seq,
             depth: step.depth.min(DEPTH_MAX),
