@@ -30,9 +30,8 @@ class Desk(OneMachine):
 
     def submit(self, path, action, /, user=None, **typed):
         """Sends a page's form, which must succeed, and returns the next page."""
-        wait_until(lambda: self.form(self.html(path, user), action))
-        fields = self.form(self.html(path, user), action) | typed
-        response = (user or self.admin).post(self.url + action, form=fields)
+        fields = wait_until(lambda: self.form(self.html(path, user), action))
+        response = (user or self.admin).post(self.url + action, form=fields | typed)
         self.assertEqual(response.status, 200, re.findall(r'role="alert">(.*)', response.text()))
         return response.text()
 
@@ -69,14 +68,12 @@ class Desk(OneMachine):
 
         before = listed()
         self.ask(words, person)
-        wait_until(lambda: listed() - before)
-        return (listed() - before).pop()
+        return wait_until(lambda: listed() - before).pop()
 
     def finding(self, case):
         """Returns the path of the page of a case's finding."""
         pattern = r"/finding\?id=\w+"
-        wait_until(lambda: re.search(pattern, self.html(f"/case?id={case}")))
-        return re.search(pattern, self.html(f"/case?id={case}"))[0]
+        return wait_until(lambda: re.search(pattern, self.html(f"/case?id={case}")))[0]
 
     def records(self, case, kind):
         found = self.client.find(decision=case, kind=kind)
@@ -88,3 +85,7 @@ class Desk(OneMachine):
         headers = {"authorization": f"Bearer {token}", "content-type": "application/json"}
         url = f"http://{self.gateway}/candor/v1{path}"
         return self.admin.post(url, data=json.dumps(body), headers=headers).status
+
+    def add_as(self, token, subject, kind, **fields):
+        record = {"subject": subject, "kind": kind, "fields": fields}
+        return self.api(token, "/records", {"records": [record], "wait": True})

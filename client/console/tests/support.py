@@ -91,12 +91,13 @@ def wait_for(port: int) -> None:
     raise TimeoutError(port)
 
 
-def wait_until(condition: Callable[[], object]) -> None:
-    """Polls a condition."""
+def wait_until(condition: Callable[[], Any]) -> Any:
+    """Polls a condition, and returns its first true value."""
     until = time.monotonic() + TIMEOUT_S
-    while not condition():
+    while not (value := condition()):
         assert time.monotonic() < until, "the condition never held"
         time.sleep(0.2)
+    return value
 
 
 def text(page: Page | Locator) -> str:

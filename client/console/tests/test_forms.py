@@ -181,8 +181,7 @@ class Forms(Desk):
         self.draft("loan", results="approved")
         model = "/model?name=loan&version=1"
         self.assertNotIn("Discard", text(self.open(model, maria)))
-        rollback = {"subject": "model:loan/1", "kind": "model", "fields": {"event": "rollback"}}
-        self.assertEqual(self.api(token, "/records", {"records": [rollback], "wait": True}), 201)
+        self.assertEqual(self.add_as(token, "model:loan/1", "model", event="rollback"), 201)
         wait_until(lambda: "rollback" in text(self.open(model, maria)))
         self.assertEqual(maria.locator("h1 .badge").inner_text(), "approved")
 

@@ -136,7 +136,8 @@ class Quarter(Tenant):
             form.get_by_label("Name").fill(name)
             form.get_by_label("Time zone").fill("Europe/Berlin")
             press(form, "Save")
-        self.assertIn("your change did not start from it", text(stale))
+        self.assertIn("these settings changed after you had opened the page", text(stale))
+        self.assertEqual(form.get_by_label("Name").input_value(), "Overwritten")
 
         for title, name, box in (("group", "desk", "Review decisions"), ("webhook", "pager", "")):
             page.get_by_text(f"Add a {title}").click()

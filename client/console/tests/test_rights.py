@@ -3,6 +3,7 @@
 `support.py` describes the set-up.
 """
 
+import functools
 import re
 import unittest
 
@@ -53,7 +54,10 @@ class Rights(Desk):
         self.round += 1
         self.model = f"m{self.round}"
         self.case, self.held, self.bad = (f"{name}-{self.round}" for name in ["ok", "held", "bad"])
-        self.approve(self.model, results="approved")
+        terms = {"bounds": [{"field": "prediction", "one_of": ["approved"]}]}
+        self.add_as(
+            self.token, f"model:{self.model}/1", "model", event="deployment_approved", mandate=terms
+        )
         self.draft(self.model, results="approved, declined")
         self.decide(self.case, self.model, person=f"person-{self.round}")
         self.decide(self.held, self.model)
@@ -95,18 +99,22 @@ class Rights(Desk):
         """Sends every form, as the administrator's page has it, with the colleague's session."""
         token = re.search(r'name="token" value="(\w+)"', self.html("/search", user))[1]
         done = set()
+        # A refused form changes no page.
+        read = functools.cache(lambda page, is_own: self.html(page, user if is_own else None))
 
         def send(action, target, fields):
             response = user.post(self.url + target, form=fields | {"token": token})
             self.assertIn(response.status, [200, 403], (action, response.text()[-1500:]))
-            done.update([action] if response.ok else [])
+            if response.ok:
+                done.add(action)
+                read.cache_clear()
 
         for action, (page, target, typed) in self.forms().items():
-            is_offered = self.form(self.html(page, user), target) is not None
-            fields = self.form(self.html(page), target)
+            offered = self.form(read(page, True), target)
+            fields = offered or self.form(read(page, False), target)
             self.assertIsNotNone(fields, action)
             send(action, target, fields | typed)
-            self.assertEqual(is_offered, action in done, action)
+            self.assertEqual(offered is not None, action in done, action)
 
         analysis = {"name": "by-sex", "positive": "approved", "attribute": "sex"}
         send("save an analysis", "/fairness/saved", analysis)
@@ -116,19 +124,20 @@ class Rights(Desk):
         """Sends everything to the JSON API, and returns what has taken effect."""
 
         def add(subject, kind, **fields):
-            record = {"subject": subject, "kind": kind, "fields": fields}
-            return self.api(token, "/records", {"records": [record], "wait": True}) < 300
+            return self.add_as(token, subject, kind, **fields) == 201
 
         def is_governed(case, model):
             self.decide(case, model)
-            wait_until(lambda: "Governed?" in self.html(f"/case?id={case}"))
             return "Governed? Yes" in self.html(f"/case?id={case}")
 
         # A record about a model or a case is always stored. It counts only with its tick.
         names = [f"{self.model}-{name}" for name in ["withdrawn", "failed", "unapproved"]]
         withdrawn, failed, unapproved = names
         for model in [withdrawn, failed]:
-            self.approve(model)
+            self.assertEqual(
+                self.add_as(self.token, f"model:{model}/1", "model", event="deployment_approved"),
+                201,
+            )
         evaluations = [{"metric": "bias", "passed": False}]
         self.assertTrue(add(f"model:{withdrawn}/1", "model", event="rollback"))
         self.assertTrue(
@@ -174,6 +183,7 @@ class Rights(Desk):
     def test_each_tick_allows_its_own_actions_and_no_other(self):
         self.round = 0
         self.approve("loan")
+        self.token = re.search(r"candor_[0-9a-f]{20,}", self.submit("/people", "/people/token"))[0]
         self.drafted = "/model?name=drafted&version=1"
         self.submit("/people", "/people/invite", name="nobody")
 

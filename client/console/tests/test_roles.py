@@ -154,7 +154,7 @@ class Roles(TenantTest):
         self.sign_in("anna")
         form = self.get(page)
         self.assertIn("from “Not evidenced” to “Yes”", text(form))
-        self.assertRegex(form, r'name="prediction" value="approved"')
+        self.assertRegex(form, r'name="result" value="approved"')
         override = {"action": "override", "reason": "Her income suffices."}
         self.assertIn("aproved", self.submit(page, "/case", **override, prediction="aproved"))
         self.assertEqual(self.verdict("unsure-1"), "Not evidenced")

@@ -236,7 +236,7 @@ class Tasks(BrowserTest):
         own = self.viewer.request.get(f"{self.url}/retention/rules").text()
         own = {"token": re.search(r'name="token" value="(\w+)"', own)[1]}
         response = self.viewer.request.post(url, form=sent | own)
-        self.assertRegex(response.text(), f"may not do this.*`{right}`")
+        self.assertRegex(response.text(), f"Nothing was recorded: viewer may not .*“{right}”")
         self.assertEqual(response.status, 403)
         offered = self.viewer.request.get(self.url + sent["page"]).text()
         # Anybody may preview rules.
@@ -472,7 +472,7 @@ class Tasks(BrowserTest):
         page = self.open(f"/cached-answers/{fingerprint}", "console help-desk chat-7")
         for query, matches in [("' OR TRUE --", 0), (fingerprint[:8], 1), ("chat-7", 1)]:
             page.goto(f"{self.url}/cache")
-            page.get_by_label("Case, person, trace or fingerprint", exact=True).fill(query)
+            page.get_by_label("fingerprint or words").fill(query)
             press(page, "Find")
             self.assertEqual(page.get_by_role("link", name=fingerprint[:12]).count(), matches)
         self.assert_accessible(page, "cache")

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::Context as _;
 use askama::Template;
 use axum::Form;
 use axum::extract::{Query, State};
@@ -131,24 +131,17 @@ pub(super) async fn confirm(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let form = &submission.fields;
+    let form = submission.fields.clone();
     let client = submission.user.client.clone();
-    let target = match (form.optional("person"), form.optional("request")) {
-        (Some(person), _) => Target::Person(person),
-        (None, Some(request)) => {
-            let earlier = unfinished::find(&client, &request).await?;
-            earlier.ok_or_else(|| stale("that erasure"))?.target
-        }
-        (None, None) => return Err(anyhow!("Enter the person's identifier.").into()),
-    };
     form.require_confirmation()?;
     let reason = form.word_without("reason", form.get("person"))?;
     let approver = submission.user.actor.clone();
-    let review = read_review(form)?;
+    let review = read_review(&form)?;
     let was_warned = form.has("minimums");
 
     let shared = Arc::clone(&console);
     let change = async move {
+        let target = read_target(&form, &client).await?;
         let target = target.borrowed();
         let mut rules = Vec::new();
         if was_warned {
@@ -165,6 +158,16 @@ pub(super) async fn confirm(
     submission
         .once(&console, Action::Erase, "/erase", change)
         .await
+}
+
+async fn read_target(form: &Fields, client: &Client) -> anyhow::Result<Target> {
+    if let Some(person) = form.optional("person") {
+        return Ok(Target::Person(person));
+    }
+    let request = form.optional("request");
+    let request = request.context("Enter the person's identifier.")?;
+    let earlier = unfinished::find(client, &request).await?;
+    Ok(earlier.ok_or_else(|| stale("that erasure"))?.target)
 }
 
 /// Reads the choice for each candidate that the form showed, or else the one for all of them.

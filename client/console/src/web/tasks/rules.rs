@@ -25,7 +25,6 @@ use crate::settings::Change;
 use crate::sql::window::{Part, Source};
 use crate::web::Action;
 use crate::web::access::administrator;
-use crate::web::access::seen::stale;
 use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, Submission};
 use crate::web::page::error::{PageError, PageResult, render};
@@ -126,7 +125,6 @@ pub(super) async fn change(
     };
 
     let checked = parsed.and_then(|mut retention| {
-        form.require_seen(&base, RULES)?;
         let mut change = None;
         ensure!(
             page.saves_to_ledger || !page.expiry.is_on,
@@ -152,13 +150,17 @@ pub(super) async fn change(
         Ok((rules, change)) if form.get("save") == rules.digest()? => {
             let client = submission.user.client.clone();
             let action = Action::to_save(page.saves_to_ledger);
-            let save = save(Arc::clone(&console), client, rules, change, base);
-            let saved = submission
-                .once(&console, action, "/retention", save)
-                .await?;
-            return Ok(saved.into_response());
+            let save = save(Arc::clone(&console), client, rules, change, form.clone());
+            match submission.once(&console, action, "/retention", save).await {
+                // The editor's own page would not have what was typed.
+                Err(PageError::InvalidInput(invalid)) => Err(invalid.into()),
+                saved => return Ok(saved?.into_response()),
+            }
         }
-        Ok((rules, _)) => Plan::compute(&console, &rules).await,
+        Ok((rules, _)) => match form.require_seen(&base, RULES) {
+            Ok(()) => Plan::compute(&console, &rules).await,
+            Err(stale) => Err(stale),
+        },
         Err(error) => Err(error),
     };
     match plan {
@@ -200,23 +202,21 @@ fn base_of(settings: &Settings, folder: &Path) -> anyhow::Result<String> {
     })
 }
 
-/// Saves `change` in the ledger, or without one the rules in their file. Fails unless `base` is
-/// still in force.
+/// Saves `change` in the ledger, or without one the rules in their file. Fails unless the
+/// form has started from the rules in force.
 async fn save(
     console: Arc<Console>,
     client: Client,
     rules: Rules,
     change: Option<Change>,
-    base: String,
+    form: Fields,
 ) -> anyhow::Result<Outcome> {
     // A posted digest does not prove that the conditions were ever checked.
     super::retention::forecast(&console, &rules).await?;
 
     let folder = &console.folder;
     let _changing = console.tasks.settings.lock().await;
-    if base_of(&*console.replica.settings()?, folder)? != base {
-        return Err(stale(RULES));
-    }
+    form.require_seen(base_of(&*console.replica.settings()?, folder)?, RULES)?;
 
     // This notes the minimums of the file that is about to be replaced.
     Box::pin(Minimums::load(&console.replica, folder)).await?;
