@@ -25,6 +25,8 @@ use crate::erase::request_targets;
 pub use crate::erase::undecided::{UndecidedErasure, undecided_erasures};
 use crate::error::Error;
 pub use crate::hold::blocked::{BlockedErasure, blocked_erasures};
+pub use crate::hold::held_person::PREFIX as PERSON_HOLD_PREFIX;
+pub use crate::hold::standing::origin as origin_of_hold;
 pub use crate::join::{Joining, join_parsed, move_to_cases, typed_id_key};
 use crate::notices::Notices;
 pub use crate::record::deduplicate::remove_number;
@@ -285,12 +287,12 @@ pub async fn clock_doubt(client: &Client) -> Result<Option<String>, Error> {
     Ok(Notices::fetch(&client.inner).await?.clock_doubt)
 }
 
-/// Returns the number of entries that the backup has reported to hold, if it has reported.
+/// Returns the time of the last backup that a node was told of.
 ///
 /// # Errors
 /// See [`Error`].
-pub async fn backed_up(client: &Client) -> Result<Option<u64>, Error> {
-    Ok(Notices::fetch(&client.inner).await?.backup.entries)
+pub async fn last_backup(client: &Client) -> Result<Option<Micros>, Error> {
+    Ok(Notices::fetch(&client.inner).await?.backup_created)
 }
 
 /// Like [`Source::report_backup`], with the backup's state.

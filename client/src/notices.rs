@@ -1,6 +1,7 @@
 //! What a node says about the clock, the other nodes and the backup. None of it is proved, so it only
 //! ever adds a warning or a delay.
 
+use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::access_v1::GetCallerRequest;
 use candor_proto::backup_state::{BackupState, read_text};
@@ -18,6 +19,7 @@ pub(crate) struct Notices {
     pub(crate) clock_doubt: Option<String>,
     pub(crate) silent_nodes: Vec<u64>,
     pub(crate) backup: BackupState,
+    pub(crate) backup_created: Option<Micros>,
 }
 
 impl Notices {
@@ -40,7 +42,10 @@ impl Notices {
         let silent = headers.get(header::SILENT_NODES);
         let silent = silent.and_then(|value| value.to_str().ok());
         let silent = silent.unwrap_or_default().split(',');
+        let created = headers.get(header::BACKUP_CREATED);
+        let seconds = created.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
         Self {
+            backup_created: seconds.map(|seconds| Micros(seconds.saturating_mul(1_000_000))),
             clock_doubt: read_text(headers, header::CLOCK_DOUBT),
             silent_nodes: silent.filter_map(|node| node.parse().ok()).collect(),
             backup: BackupState::read(headers),

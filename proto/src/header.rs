@@ -52,6 +52,9 @@ pub const APPLIED_INDEX: &str = "candor-applied-index";
 #[doc(hidden)]
 pub const CLOCK_DOUBT: &str = "candor-clock-doubt-bin";
 
+/// In the response of `GetCaller`: the time of the last backup that was reported, in Unix seconds.
+pub const BACKUP_CREATED: &str = "candor-backup-created";
+
 /// Response header of `GetCaller`: the IDs of the members that do not respond, separated by commas.
 #[doc(hidden)]
 pub const SILENT_NODES: &str = "candor-silent-nodes";

@@ -10,9 +10,8 @@ from support import wait_until
 
 
 class Desk(OneMachine):
-    serve_options = ("--cache",)
-
     def setUp(self):
+        self.serve_options = ("--cache", "--backup", self.folder / "backup")
         super().setUp()
         self.client = self.enterContext(candor.open(self.ledger))
         self.admin = self.signed_in.request

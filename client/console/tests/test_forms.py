@@ -141,6 +141,7 @@ class Forms(Desk):
         self.decide("joint", persons=["anna", "bert"])
         self.decide("berts-own", person="bert")
         self.submit("/access-request?person=bert", "/access-request/hold")
+        self.assertIn("Lift it for this case only", self.html("/case?id=joint"))
         page = self.open("/erase?person=anna")
         self.erase(page)
         self.assertNotRegex(text(page), r"`|decision:|\dT\d")
@@ -168,9 +169,11 @@ class Forms(Desk):
         self.assertNotIn("auditor", text(page))
 
         self.ask(f"A title for: {words}")
-        self.erase(self.open("/erase?person=cleo-4711", page))
+        self.open("/erase?person=cleo-4711", page).get_by_label("Reason").fill("request-17")
+        self.erase(page)
         wait_until(lambda: "has left 1 candidate undecided" in self.inbox(page))
         self.follow(page, "Review the candidates")
+        self.assertEqual(page.get_by_label("Reason").input_value(), "request-17")
         page.get_by_label("Whose").select_option("include")
         self.erase(page)
         self.assertIn("on all nodes", text(page.locator(".notice.ok")))
@@ -185,12 +188,22 @@ class Forms(Desk):
         wait_until(lambda: "rollback" in text(self.open(model, maria)))
         self.assertEqual(maria.locator("h1 .badge").inner_text(), "approved")
 
+        decision = {"model": "loan", "model_version": "1", "prediction": "approved"}
+        self.assertEqual(self.add_as(token, "marias-own", "decision", **decision), 201)
+        self.assertIn("and not to decide", text(self.open("/case?id=marias-own", maria)))
+
     def one_person_is_one_approver(self, piet):
         self.draft("pair", approvers="2")
         self.assertIn("pair", text(self.open("/models")))
         model = "/model?name=pair&version=1"
         stale = self.open(model, piet)
         self.assertIn("1 of 2", self.submit(model, "/model/approve", confirmed="yes"))
+        self.decide("paired", "pair")
+        wait_until(
+            lambda: re.search(
+                r"without an approver&#39;s mandate: [^<]*pair", self.html("/readiness")
+            )
+        )
         stale.get_by_label("I approve").check()
         press(stale, "Approve the mandate")
         self.assertIn("Nothing was recorded, because this version", text(stale))
@@ -280,6 +293,7 @@ class Forms(Desk):
         self.a_reviewer_undoes_no_approvers_work(maria, token)
         self.enter_records_nothing(self.pages_with_every_form())
         self.one_person_is_one_approver(self.piet)
+        wait_until(lambda: "The backup last reported a success" in self.html("/readiness"))
 
 
 if __name__ == "__main__":

@@ -73,10 +73,7 @@ class Inbox(OneMachine):
         maria.reload()
         maria.get_by_label("Reason, unless").fill("Proved.")
         press(maria, "Change to “award”")
-        # Playwright sends no character with Alt, as a keyboard does.
-        alt_c = {"type": "keyDown", "modifiers": 1, "text": "c", "unmodifiedText": "c"}
-        with ben.expect_navigation():
-            ben.context.new_cdp_session(ben).send("Input.dispatchKeyEvent", alt_c)
+        self.confirm_by_keyboard(ben)
         self.assertIn("somebody has just reviewed", text(ben))
         self.assertEqual(self.reviews("shared-1"), [("maria", "override")])
 

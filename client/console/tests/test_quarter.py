@@ -137,6 +137,7 @@ class Quarter(Tenant):
             form.get_by_label("Time zone").fill("Europe/Berlin")
             press(form, "Save")
         self.assertIn("these settings changed after you had opened the page", text(stale))
+        self.assertIn("name Acme Bank", text(stale))
         self.assertEqual(form.get_by_label("Name").input_value(), "Overwritten")
 
         for title, name, box in (("group", "desk", "Review decisions"), ("webhook", "pager", "")):

@@ -27,7 +27,7 @@ use crate::verify::tagged;
 
 pub(super) struct Eraser<'e> {
     client: &'e Client,
-    reason: &'e str,
+    pub(super) reason: &'e str,
     pub(super) approver: &'e str,
     options: ChangeOptions,
     /// The cases under a hold, whose cached outputs must stay too.

@@ -495,6 +495,7 @@ impl Client {
                 self,
                 &eraser.result,
                 &mentions,
+                eraser.reason,
                 eraser.approver,
             ))
             .await?;

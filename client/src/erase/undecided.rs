@@ -12,6 +12,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
+use candor_records::names;
 use candor_records::view::Record;
 
 use super::outcome::Erasure;
@@ -25,6 +26,7 @@ use crate::scope::notes;
 const TOPIC: &str = "undecided";
 
 const NAMED_IN: &str = "candor_named_in";
+const REASON: &str = "erasure_reason";
 const UNDECIDED: &str = "candor_undecided";
 
 /// An erasure that is incomplete until somebody has reviewed its candidates.
@@ -36,6 +38,8 @@ pub struct UndecidedErasure {
     pub time: Micros,
     /// The person's pseudonym.
     pub person: String,
+    /// The erasure's reason.
+    pub reason: String,
     /// The number of candidates.
     pub candidates: u64,
 }
@@ -47,6 +51,7 @@ pub(super) struct Mention(Seq, u64);
 struct Note {
     seq: Seq,
     time: Micros,
+    reason: String,
     candidates: u64,
 }
 
@@ -69,6 +74,7 @@ pub async fn undecided_erasures(client: &Client) -> Result<Vec<UndecidedErasure>
                 seq: note.seq,
                 time: note.time,
                 person,
+                reason: note.reason,
                 candidates: note.candidates,
             });
         }
@@ -78,11 +84,11 @@ pub async fn undecided_erasures(client: &Client) -> Result<Vec<UndecidedErasure>
 }
 
 /// Returns the places where these entries have one of a person's names.
-pub(super) fn mentions(found: &[Recorded], names: &[String]) -> Vec<Mention> {
+pub(super) fn mentions(found: &[Recorded], pseudonyms: &[String]) -> Vec<Mention> {
     let mut mentions = Vec::new();
     for recorded in found {
         for (position, person) in (0..).zip(tenant::persons(&recorded.entry)) {
-            if names.contains(&person) {
+            if pseudonyms.contains(&person) {
                 mentions.push(Mention(recorded.seq(), position));
             }
         }
@@ -95,6 +101,7 @@ pub(super) async fn note(
     client: &Client,
     erasure: &Erasure,
     mentions: &[Mention],
+    reason: &str,
     approver: &str,
 ) -> Result<(), Error> {
     let open = open_notes(client).await?;
@@ -114,6 +121,7 @@ pub(super) async fn note(
     let place = [seq.0, *position].map(Value::number);
     let fields = [
         (NAMED_IN, Value::Array(place.into())),
+        (REASON, names::name(reason).into()),
         (UNDECIDED, Value::number(left)),
     ];
     notes::record(client, &notes::key_of(TOPIC), approver, &fields).await
@@ -137,6 +145,7 @@ fn read_note(record: Record<'_>) -> Option<(Mention, Note)> {
     let note = Note {
         seq: record.entry.seq,
         time: record.entry.time,
+        reason: names::display(record.field(REASON)?.as_str()?).into_owned(),
         candidates: record.field(UNDECIDED)?.as_u64()?,
     };
     Some((Mention(Seq(seq.as_u64()?), position.as_u64()?), note))

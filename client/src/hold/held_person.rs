@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::scope::start::cases_of;
 
 /// The start of the ID of such a hold's case. A keyed digest of the person follows.
-pub(super) const PREFIX: &str = "person-hold-";
+pub const PREFIX: &str = "person-hold-";
 
 pub(super) fn is_hold(hold: Record<'_>) -> bool {
     matches!(&hold.entry.subject, Subject::Decision(id) if id.starts_with(PREFIX))

@@ -26,9 +26,9 @@ use crate::scope::start::Start;
 
 pub(crate) mod blocked;
 mod derived;
-mod held_person;
+pub(crate) mod held_person;
 mod person;
-mod standing;
+pub(crate) mod standing;
 
 /// A legal hold that was set or lifted.
 #[derive(Clone, Debug)]

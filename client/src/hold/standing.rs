@@ -112,7 +112,7 @@ fn only_stated<'h>(holds: impl Iterator<Item = &'h Recorded>) -> impl Iterator<I
 }
 
 /// Returns the entry that a derived hold names.
-fn origin(hold: Record<'_>) -> Option<Seq> {
+pub fn origin(hold: Record<'_>) -> Option<Seq> {
     let reason = hold.get(field::REASON_CODE)?;
     let number = reason
         .strip_prefix(PART_PREFIX)

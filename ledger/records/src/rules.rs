@@ -64,7 +64,8 @@ pub(crate) enum Rule {
     /// A decision's list of tools also concerns those that a model without a list requested.
     DecisionListsTools,
 
-    /// An invited person's withdrawal, failed evaluation or step of a finding needs the role for it.
+    /// An invited person's withdrawal, failed evaluation or step of a finding needs the role for it,
+    /// and their decision a mandate that names them.
     ColleaguesNeedRoles,
     /// Somebody who has taken another name stays one approver.
     OneApproverForEachPerson,

@@ -49,7 +49,7 @@ const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("schemas/json/inference-1.json", "75d95b2ee166"),
     ("records/src/case.rs", "8b1a0587457d"),
     ("records/src/lifecycle.rs", "d1e1ead39ce9"),
-    ("records/src/mandate", "8f08d188bf4f"),
+    ("records/src/mandate", "2bf245792790"),
     ("records/src/retraction.rs", "6e950c6b6859"),
     ("records/src/review.rs", "07184f9a27c5"),
     ("records/src/schema/types.rs", "4fd523833fab"),

@@ -218,7 +218,9 @@ impl Approvals {
             self.withdraws(event) || (event.is_approval() && !self.is_void_in(lifecycle, event))
         });
         latest.is_some_and(|event| {
+            let signatures = self.signatures(model, event.seq, approvers);
             event.is_approval()
+                && signatures.actors.len() >= signatures.required
                 && event.terms().is_some()
                 && self.accepts(&event.actor, event.seq, approvers)
         })

@@ -17,9 +17,11 @@ impl<E: Env> Service<E> {
     ) -> Result<Response<GetCallerResponse>, Status> {
         let method = "/candor.access.v1.AccessService/get_caller";
         let mut may_erase = false;
+        let mut may_audit = false;
         let mut response = self
             .handle(request, method, async |api, call, message| {
                 may_erase = call.principal.may(Right::Write);
+                may_audit = call.principal.may(Right::Audit);
                 api.get_caller(call, message).await
             })
             .await?;
@@ -30,6 +32,10 @@ impl<E: Env> Service<E> {
                 header::CLOCK_DOUBT,
                 MetadataValue::from_bytes(doubt.as_bytes()),
             );
+        }
+        let backed_up = self.0.cluster.metrics.backup_created.get();
+        if may_audit && backed_up > 0 {
+            headers.insert(header::BACKUP_CREATED, backed_up.into());
         }
         if may_erase {
             self.0.describe_copies(headers);

@@ -5,7 +5,10 @@
 
 use std::fmt::Display;
 
+use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
+use serde::Serialize;
+use serde_json::Value;
 
 use crate::web::page::form::{Fields, invalid};
 
@@ -19,6 +22,25 @@ impl Fields {
         what: &str,
     ) -> anyhow::Result<()> {
         self.refuse_unless(self.get(FIELD) == state.to_string(), what)
+    }
+
+    /// Like [`Self::require_seen`], for a form whose typed values hide the saved ones when it is
+    /// shown again. The error therefore lists those.
+    pub(in crate::web) fn require_seen_values(
+        &self,
+        state: impl Display,
+        what: &str,
+        saved: &impl Serialize,
+    ) -> anyhow::Result<()> {
+        let Err(error) = self.require_seen(state, what) else {
+            return Ok(());
+        };
+        let saved = describe(&serde_json::to_value(saved)?);
+        let message = format!(
+            "{error} This is saved now, and your form would replace it: {}.",
+            escaped(&saved)
+        );
+        Err(invalid(FIELD, message))
     }
 
     /// Like [`Self::require_seen`], for a state that is the newest entry which the page showed.
@@ -47,4 +69,27 @@ pub(in crate::web) fn stale(what: &str) -> anyhow::Error {
          and then decide."
     );
     invalid(FIELD, message)
+}
+
+/// Lists the parts of a value that are set.
+fn describe(value: &Value) -> String {
+    let parts: Vec<_> = match value {
+        Value::Null | Value::Bool(false) => return String::new(),
+        Value::Bool(true) => return "yes".to_owned(),
+        Value::String(text) => return text.clone(),
+        Value::Number(number) => return number.to_string(),
+        Value::Array(items) => items.iter().map(describe).collect(),
+        Value::Object(members) => {
+            let described = members
+                .iter()
+                .map(|(name, member)| (name, describe(member)));
+            let set = described.filter(|(_, text)| !text.is_empty());
+            set.map(|(name, text)| format!("{} {text}", name.replace('_', " ")))
+                .collect()
+        }
+    };
+    match parts.as_slice() {
+        [] | [_] => parts.concat(),
+        _ => format!("({})", parts.join("; ")),
+    }
 }

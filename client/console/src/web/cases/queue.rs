@@ -51,10 +51,17 @@ pub(in crate::web) struct WaitingCase {
 /// Keeps the reviewers of one console out of each other's way.
 #[derive(Default)]
 pub(in crate::web) struct Reviewers {
-    /// For each case that was opened from the queue: for whom, and when.
-    claims: Mutex<HashMap<String, (String, Instant)>>,
+    /// The cases that were opened from the queue.
+    claims: Mutex<HashMap<String, Claim>>,
     turns: [tokio::sync::Mutex<()>; TURNS],
     hasher: RandomState,
+}
+
+struct Claim {
+    actor: String,
+    /// The case that they came from.
+    after: String,
+    since: Instant,
 }
 
 impl Queue {
@@ -165,17 +172,25 @@ impl Reviewers {
     /// who is only starting goes back to their own first.
     fn claim<'q>(&self, queue: &'q Queue, actor: &str, after: &str) -> Option<&'q str> {
         let mut claims = self.claims.lock();
-        claims.retain(|_, (_, since)| since.elapsed() < CLAIM_LIFETIME);
+        claims.retain(|_, claim| claim.since.elapsed() < CLAIM_LIFETIME);
 
         let rank = |id: &&str| match claims.get(*id) {
             None => (0, None),
-            Some((owner, _)) if owner == actor && after.is_empty() => (0, None),
-            Some((owner, since)) if owner == actor => (1, Some(*since)),
-            Some((_, since)) => (2, Some(*since)),
+            // A double click asks twice what follows the same case.
+            Some(own) if own.actor == actor && (after.is_empty() || own.after == after) => {
+                (0, None)
+            }
+            Some(own) if own.actor == actor => (1, Some(own.since)),
+            Some(other) => (2, Some(other.since)),
         };
         let ids = queue.cases.iter().map(|case| case.id.as_str());
         let next = ids.filter(|id| *id != after).min_by_key(rank)?;
-        claims.insert(next.to_owned(), (actor.to_owned(), Instant::now()));
+        let claim = Claim {
+            actor: actor.to_owned(),
+            after: after.to_owned(),
+            since: Instant::now(),
+        };
+        claims.insert(next.to_owned(), claim);
         Some(next)
     }
 }

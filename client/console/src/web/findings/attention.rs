@@ -20,6 +20,9 @@ use crate::web::page::unit::{format_thousands, format_time, with_plain_times};
 /// The number of findings that the inbox lists.
 const OVERVIEW_MAX: usize = 5;
 
+/// The same for those that were assigned to the user.
+const OWN_MAX: usize = 20;
+
 /// One finding. All its texts are safe to display.
 pub(in crate::web) struct FindingItem {
     pub(in crate::web) id: String,
@@ -287,6 +290,12 @@ impl Console {
             .collect();
         ranked.sort_by_key(|(rank, _)| *rank);
         ranked.truncate(OVERVIEW_MAX.max(by_kind().count()));
+
+        // Nobody else's inbox has the user's own.
+        let is_own = |status: &FindingStatus<'_>| status.lifecycle.owner == Some(frame.actor());
+        ranked.retain(|(_, status)| !is_own(status));
+        let own = open.iter().filter(|status| is_own(status));
+        ranked.splice(0..0, own.take(OWN_MAX).enumerate());
         ranked.sort_by_key(|(_, status)| status.finding.facts.kind);
 
         Attention {

@@ -140,7 +140,7 @@ pub(in crate::web) async fn page(
             .iter()
             .skip(status.steps.len().saturating_sub(COUNT_MAX));
         let history = newest.map(|step| HistoryItem {
-            step: step.clone(),
+            step: with_displayed_names(step, &frame),
             time: format_time(step.time),
             is_counted: store.counts(step, &status.finding.facts),
             note: None,
@@ -176,6 +176,13 @@ pub(in crate::web) async fn page(
         remarks,
         history,
     })
+}
+
+fn with_displayed_names(step: &Step, frame: &Frame) -> Step {
+    let mut shown = step.clone();
+    shown.actor = frame.person(&step.actor);
+    shown.owner = step.owner.as_deref().map(|owner| frame.person(owner));
+    shown
 }
 
 /// Returns the URL and the text of the link to what was found.

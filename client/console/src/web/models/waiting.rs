@@ -50,7 +50,7 @@ pub(in crate::web) fn approvals(console: &Console, judge: &Judge) -> anyhow::Res
     for (subject, lifecycle) in judge.models.lifecycles() {
         for approval in approvals::current(&lifecycle, judge) {
             if approval.is_incomplete() && !approval.is_signed_by_user() {
-                let first = frame.person(&approval.actor);
+                let first = approval.signers();
                 let detail = format!("Approved by {first}, and needs a second approver.");
                 rows.extend(approval_row(subject, detail));
             }

@@ -72,12 +72,14 @@ impl Edit<'_> {
     /// Applies the form to a section's value in force, which may still be that of a file.
     fn change<T: SectionValue>(&self, set: fn(&mut T, &Fields)) -> anyhow::Result<Change> {
         let base = self.settings.revision(T::SECTION);
-        self.form.require_seen(base, "these settings")?;
 
         let current = match self.settings.version(T::SECTION) {
             Some(version) => Some(version.value.clone()),
             None => from_files(T::SECTION, &self.console.folder)?,
         };
+        self.form
+            .require_seen_values(base, "these settings", &current)?;
+
         let mut value = parse(current.unwrap_or_default()).map_err(anyhow::Error::msg)?;
         set(&mut value, self.form);
         Change::of(base, &value)

@@ -9,6 +9,7 @@ use askama::Template;
 use axum::Form;
 use axum::extract::{Query, State};
 use axum::response::Redirect;
+use candor_client::internal::PERSON_HOLD_PREFIX;
 use candor_client::{
     CandidateReview, Client, Erasure, ErasurePreview, ErasureStatus, ErasureTarget, Gap, Remaining,
     RemainingReason,
@@ -35,6 +36,9 @@ use crate::web::{Console, Shared};
 const LISTED_MAX: usize = 200;
 
 const PREVIEW_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The name of the case that has the hold on a person.
+const PERSON_HOLD: &str = "The hold on the person";
 
 const DEFAULT_REASON: &str = "gdpr-17";
 
@@ -296,6 +300,7 @@ fn truncate_list(mut lines: Vec<String>) -> Vec<String> {
 
 fn display_name(subject: &Subject) -> String {
     match subject {
+        Subject::Decision(id) if id.starts_with(PERSON_HOLD_PREFIX) => PERSON_HOLD.to_owned(),
         Subject::Decision(id) => id.clone(),
         Subject::Fingerprint(fingerprint) => format!("Cached answer {:.12}", fingerprint.to_hex()),
         other => other.to_string(),
@@ -324,7 +329,7 @@ impl Preview {
         Ok(Self {
             field: ("request", earlier.seq.to_string()),
             name: earlier.describe_target(),
-            reason: earlier.reason.unwrap_or(preview.reason),
+            reason: earlier.reason,
             ..preview
         })
     }
@@ -400,7 +405,10 @@ impl Preview {
 
         // Held cases go first, so that the truncation does not hide them.
         rows.sort_by_key(|row| row.hold.is_none());
-        let held = rows.iter().filter(|row| row.hold.is_some()).count();
+        let held = rows
+            .iter()
+            .filter(|row| row.hold.is_some() && row.name != PERSON_HOLD)
+            .count();
         let subjects = rows.len();
         rows.truncate(LISTED_MAX);
 

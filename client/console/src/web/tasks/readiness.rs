@@ -579,36 +579,19 @@ async fn check_retrieval(console: &Console, tables: &Tables) -> anyhow::Result<C
 
 /// Asks the nodes what the backup has reported to them.
 async fn check_backup(console: &Console) -> anyhow::Result<Check> {
-    let Some(entries) = candor_client::internal::backed_up(&console.replica.client).await? else {
+    let Some(last) = candor_client::internal::last_backup(&console.replica.client).await? else {
         return check_backup_in_trail(console).await;
     };
+    let text = format!("The backup last reported a success {}.", with_age(last));
+    Ok((backup_status(last), text))
+}
 
-    let sql = format!("SELECT time FROM entries WHERE seq >= {entries} ORDER BY seq LIMIT 1");
-    let mut oldest_missing = None;
-    let set = |[recorded]: [Option<&str>; 1]| {
-        oldest_missing = Some(time(recorded)?);
-        Ok(())
-    };
-    let tables = console.view().await?.tables;
-    tables.each_row(&sql, Vec::new(), set).await?;
-
-    let Some(since) = oldest_missing else {
-        return Ok((
-            Status::Ok,
-            "The backup reports that it has every record.".to_owned(),
-        ));
-    };
-    let is_recent = since.0 + BACKUP_DAYS_MAX * DAY_MICROS > now().0;
-    let status = if is_recent {
+fn backup_status(last: Micros) -> Status {
+    if last.0 + BACKUP_DAYS_MAX * DAY_MICROS > now().0 {
         Status::Ok
     } else {
         Status::Attention
-    };
-    let text = format!(
-        "The backup reports that it has every record until {}.",
-        with_age(since)
-    );
-    Ok((status, text))
+    }
 }
 
 /// Looks for a backup in the access trail, which only a token with `audit-all` replicates.
@@ -641,19 +624,11 @@ async fn check_backup_in_trail(console: &Console) -> anyhow::Result<Check> {
             "The access trail has no backup.".to_owned(),
         ),
         Some(last) => {
-            let is_recent = last.0 + BACKUP_DAYS_MAX * DAY_MICROS > now().0;
             let text = format!(
                 "A backup job read the ledger {}. The trail does not show whether it finished.",
                 with_age(last)
             );
-            (
-                if is_recent {
-                    Status::Ok
-                } else {
-                    Status::Attention
-                },
-                text,
-            )
+            (backup_status(last), text)
         }
     })
 }

@@ -32,8 +32,6 @@ use crate::web::page::form::{Fields, InField as _, InvalidInput};
 use crate::web::page::status::Status;
 use crate::web::{Console, Shared};
 
-const RULES: &str = "the rules in force";
-
 const RULES_MAX: usize = 50;
 
 /// The directory that keeps every version of the rules file, named by its SHA-256.
@@ -81,11 +79,7 @@ struct RuleInput {
 pub(super) async fn page(State(console): Shared, user: User) -> PageResult {
     let settings = console.replica.settings()?;
     let base = base_of(&settings, &console.folder)?;
-    let retention = match settings.get() {
-        Ok(Some(retention)) => Ok(retention),
-        Ok(None) => Rules::read(&console.folder).and_then(|rules| rules.to_setting()),
-        Err(problem) => Err(anyhow::Error::msg(problem)),
-    };
+    let retention = saved_rules(&settings, &console.folder);
     let error = retention
         .as_ref()
         .err()
@@ -157,7 +151,7 @@ pub(super) async fn change(
                 saved => return Ok(saved?.into_response()),
             }
         }
-        Ok((rules, _)) => match form.require_seen(&base, RULES) {
+        Ok((rules, _)) => match require_seen_rules(&console, form) {
             Ok(()) => Plan::compute(&console, &rules).await,
             Err(stale) => Err(stale),
         },
@@ -194,6 +188,19 @@ async fn try_typed_conditions(console: &Console, rows: &[RuleInput]) -> anyhow::
     Ok(())
 }
 
+fn saved_rules(settings: &Settings, folder: &Path) -> anyhow::Result<Retention> {
+    match settings.get().map_err(anyhow::Error::msg)? {
+        Some(retention) => Ok(retention),
+        None => Rules::read(folder)?.to_setting(),
+    }
+}
+
+fn require_seen_rules(console: &Console, form: &Fields) -> anyhow::Result<()> {
+    let settings = console.replica.settings()?;
+    let saved = saved_rules(&settings, &console.folder).unwrap_or_default();
+    form.require_seen_values(base_of(&settings, &console.folder)?, "the rules", &saved)
+}
+
 /// Identifies the rules in force: by their revision in the ledger, or else by their file's digest.
 fn base_of(settings: &Settings, folder: &Path) -> anyhow::Result<String> {
     Ok(match settings.version(Section::Retention) {
@@ -216,7 +223,7 @@ async fn save(
 
     let folder = &console.folder;
     let _changing = console.tasks.settings.lock().await;
-    form.require_seen(base_of(&*console.replica.settings()?, folder)?, RULES)?;
+    require_seen_rules(&console, &form)?;
 
     // This notes the minimums of the file that is about to be replaced.
     Box::pin(Minimums::load(&console.replica, folder)).await?;

@@ -251,7 +251,7 @@ pub(super) async fn save(
     let change = async move {
         let _changing = shared.tasks.settings.lock().await;
         let mut prices = Prices::read(&shared.folder)?;
-        form.require_seen(prices.digest()?, "the prices")?;
+        form.require_seen_values(prices.digest()?, "the prices", &prices)?;
         prices.apply(&form)?;
 
         // Negotiated prices are confidential, so the ledger gets only their digest.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use candor_client::internal::{blocked_erasures, undecided_erasures};
+use candor_client::internal::{PERSON_HOLD_PREFIX, blocked_erasures, undecided_erasures};
 use candor_client::{Client, ErasureTarget, WaitingErasure};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
@@ -31,7 +31,7 @@ pub(super) struct UnfinishedErasure {
     pub(super) seq: Seq,
     pub(super) time: Micros,
     pub(super) target: Target,
-    pub(super) reason: Option<String>,
+    pub(super) reason: String,
     obstacle: Obstacle,
 }
 
@@ -66,7 +66,7 @@ async fn all(client: &Client) -> anyhow::Result<Vec<UnfinishedErasure>> {
                 Some(person) => Target::Person(person),
                 None => Target::Case(blocked.subject, erasure.roles),
             },
-            reason: Some(erasure.reason),
+            reason: erasure.reason,
             obstacle: Obstacle::Hold {
                 case: case.trim_start_matches("decision:").to_owned(),
                 stands: blocked.is_held,
@@ -77,7 +77,7 @@ async fn all(client: &Client) -> anyhow::Result<Vec<UnfinishedErasure>> {
         seq: erasure.seq,
         time: erasure.time,
         target: Target::Person(erasure.person),
-        reason: None,
+        reason: erasure.reason,
         obstacle: Obstacle::Candidates(erasure.candidates),
     }));
 
@@ -167,7 +167,11 @@ impl UnfinishedErasure {
         InboxRow {
             kind: "Erasure",
             class,
-            text: format!("An erasure has not reached the case {}", display_name(case)),
+            text: if case.starts_with(PERSON_HOLD_PREFIX) {
+                "An erasure has not reached a person's cases".to_owned()
+            } else {
+                format!("An erasure has not reached the case {}", display_name(case))
+            },
             detail: format!("Requested on {requested}. {state}"),
             action,
             url,

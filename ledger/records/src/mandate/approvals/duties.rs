@@ -237,8 +237,13 @@ impl Approvals {
 
     /// Returns whether an actor was an invited person without this role.
     pub(crate) fn lacks_tick(&self, actor: &str, role: Role, at: Seq) -> bool {
+        self.is_colleague(actor, at) && !self.roles().holds(actor, role, at)
+    }
+
+    /// Returns whether an actor was an invited person, in a revision that limits their records.
+    pub(in crate::mandate) fn is_colleague(&self, actor: &str, at: Seq) -> bool {
         self.revision().has(Rule::ColleaguesNeedRoles)
-            && !self.roles().is_invited_for(actor, &[role], at)
+            && self.roles().holds(actor, Role::Invited, at)
     }
 
     pub(in crate::mandate) fn is_void_in(&self, lifecycle: &[Event], event: &Event) -> bool {

@@ -48,6 +48,14 @@ impl<'a> Judge<'a> {
             self.add(Authorised, answer, record, cites, reason);
         }
 
+        // No tick lets a colleague decide. Only a mandate that names them does.
+        let writer = &record.entry.actor;
+        let names_deciders = approval.terms().is_some_and(Mandate::limits_deciders);
+        if !names_deciders && approvals.is_colleague(writer, record.entry.seq) {
+            let reason = format!("`{writer}` was invited as a colleague, and not to decide");
+            self.add(Authorised, No, record, cites, reason);
+        }
+
         if let Some(mandate) = approval
             .terms()
             .filter(|mandate| !mandate.authorities.is_empty())

@@ -11,6 +11,8 @@ pub(super) struct Standing {
     pub(super) prediction: Option<String>,
     /// `None` in a chat, and after a stop or a reversal.
     pub(super) result: Option<String>,
+    /// Each result that the model or a reviewer has given, newest first.
+    earlier_results: Vec<String>,
     /// The review that has stopped the case or set its result aside, if that is its state.
     pub(super) halted_by: Option<ReviewAction>,
 }
@@ -28,7 +30,6 @@ pub(super) struct Button {
     pub(super) value: String,
     /// It is escaped.
     pub(super) label: String,
-    pub(super) access_key: Option<char>,
     pub(super) needs_reason: bool,
 }
 
@@ -48,7 +49,23 @@ impl Standing {
         } else {
             None
         };
+
+        let reviewed = case
+            .final_reviews()
+            .into_iter()
+            .rev()
+            .filter_map(|review| review.result());
+        let mut earlier_results = Vec::new();
+        for result in reviewed
+            .chain(case.prediction())
+            .map(|result| result.to_string())
+        {
+            if !earlier_results.contains(&result) {
+                earlier_results.push(result);
+            }
+        }
         Self {
+            earlier_results,
             prediction: case.prediction().map(|result| result.to_string()),
             result,
             halted_by,
@@ -116,30 +133,30 @@ impl Standing {
     /// results, and `may_go_on` says whether this user's review would lift a stop.
     pub(super) fn buttons(&self, allowed: Option<&[String]>, may_go_on: bool) -> Vec<Button> {
         let agreeing = self.halted_by.unwrap_or(ReviewAction::Confirm);
-        let mut buttons = vec![self.action_button(agreeing, Some('c'))];
+        let mut buttons = vec![self.action_button(agreeing)];
         if !may_go_on {
             return buttons;
         }
 
-        let mut results = allowed.unwrap_or(self.prediction.as_slice()).to_vec();
+        let mut results = allowed.unwrap_or(&self.earlier_results).to_vec();
         results.retain(|result| Some(result) != self.result.as_ref());
         if self.is_stopped() && self.prediction.is_none() {
-            buttons.push(self.action_button(ReviewAction::Confirm, None));
+            buttons.push(self.action_button(ReviewAction::Confirm));
         }
-        for (number, result) in (1..).zip(results) {
+        for result in results {
             let choice = self.deciding(result.clone());
-            buttons.push(self.button("result", result, &choice, char::from_digit(number, 10)));
+            buttons.push(self.button("result", result, &choice));
         }
 
         if !self.is_stopped() {
-            buttons.push(self.action_button(ReviewAction::Stop, Some('s')));
+            buttons.push(self.action_button(ReviewAction::Stop));
         }
         buttons
     }
 
     /// Returns the buttons that few reviews need.
     pub(super) fn other_buttons(&self) -> Vec<Button> {
-        if self.halted_by.is_some() {
+        if self.halted_by.is_some() || self.prediction.is_none() {
             return Vec::new();
         }
         [
@@ -147,30 +164,23 @@ impl Standing {
             ReviewAction::NotUse,
             ReviewAction::Reverse,
         ]
-        .map(|action| self.action_button(action, None))
+        .map(|action| self.action_button(action))
         .into()
     }
 
-    fn action_button(&self, action: ReviewAction, key: Option<char>) -> Button {
+    fn action_button(&self, action: ReviewAction) -> Button {
         let choice = Choice {
             action,
             result: None,
         };
-        self.button("action", action.name().to_owned(), &choice, key)
+        self.button("action", action.name().to_owned(), &choice)
     }
 
-    fn button(
-        &self,
-        name: &'static str,
-        value: String,
-        choice: &Choice,
-        key: Option<char>,
-    ) -> Button {
+    fn button(&self, name: &'static str, value: String, choice: &Choice) -> Button {
         Button {
             name,
             value,
             label: self.describe(choice).0,
-            access_key: key,
             needs_reason: self.needs_reason(choice),
         }
     }

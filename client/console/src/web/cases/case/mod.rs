@@ -58,6 +58,8 @@ struct CasePage {
     /// The other cases that the ID stands for.
     other_cases: Vec<String>,
     is_held: bool,
+    /// The case of the wider hold that this one is a part of, such as a person's.
+    wider_hold: Option<String>,
     /// Whether the page has read the contents, and whether there are any.
     shows_contents: bool,
     has_contents: bool,
@@ -155,6 +157,7 @@ pub(in crate::web) async fn timeline(
         review,
         other_cases: other_cases(&user.client, &params.id, trail).await?,
         is_held: trail.hold().is_some(),
+        wider_hold: wider_hold(&user.client, trail).await?,
         shows_contents: params.contents.is_some(),
         has_contents: has_contents(trail),
         readers: user.client.readers(trail).await?,
@@ -169,6 +172,15 @@ async fn other_cases(client: &Client, id: &str, shown: &AuditTrail) -> anyhow::R
     let subject = candor_records::parse_subject(id).map_err(anyhow::Error::msg)?;
     let set = client.cases_of(&subject).await?;
     Ok(internal::other_cases(client, &set, shown).await?)
+}
+
+async fn wider_hold(client: &Client, trail: &AuditTrail) -> anyhow::Result<Option<String>> {
+    let hold = trail.hold().and_then(|hold| Record::of(&hold.entry));
+    let Some(origin) = hold.and_then(internal::origin_of_hold) else {
+        return Ok(None);
+    };
+    let case = client.entry(origin).await?.entry.subject;
+    Ok(Some(candor_records::names::display_subject(&case)))
 }
 
 /// Returns whether any content is not erased.
