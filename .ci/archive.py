@@ -104,7 +104,7 @@ def configure(name: str, archive: str = "", node_id: int = 1) -> list[str]:
     if archive:
         text += f'[archive]\nlocation = "{archive}"\n'
     Path(f"{name}.toml").write_text(text)
-    return ["candor", "node", "--config", f"{name}.toml"]
+    return ["candor", "ops", "node", "--config", f"{name}.toml"]
 
 
 @contextlib.contextmanager
@@ -144,13 +144,13 @@ def import_decisions(numbers: range, env: dict[str, str] | None = None) -> None:
 def look_up(count: int, env: dict[str, str] | None = None) -> None:
     lookup = '{{"request": {{"model": "m", "prompt": "{}"}}, "model_version": "1"}}\n'
     Path("lookups.jsonl").write_text("".join(lookup.format(n % 20_011) for n in range(count)))
-    candor("batch lookups.jsonl", 3, env)
+    candor("cache batch lookups.jsonl", 3, env)
 
 
 def write_ledger(released: dict[str, str]) -> None:
     earlier = released | EIGHT_MONTHS_AGO
-    candor("keys generate --origin ledger.example/archive --out log.key")
-    token = "keys token --file tokens --tenant {0} --actor {1} --rights {2} --out {1}.token"
+    candor("ops keys generate --origin ledger.example/archive --out log.key")
+    token = "ops keys token --file tokens --tenant {0} --actor {1} --rights {2} --out {1}.token"
     candor(token.format("ops", "operator", "operate,audit-all,backup"))
     candor(token.format("acme", "service-a", "read,write,audit"))
     Path("client.toml").write_text(CLIENT)
@@ -208,7 +208,7 @@ def evidence(name: str) -> list[str]:
     started = time.monotonic()
     candor(f"record show loan-1500 --evidence {name}.json")
     print(f"evidence from `{name}` took {time.monotonic() - started:.2f} s")
-    candor(f"audit verify {name}.json --trust policy")
+    candor(f"verify {name}.json --trust policy")
     return [entry["line"] for entry in json.loads(Path(f"{name}.json").read_text())["entries"]]
 
 
@@ -274,7 +274,7 @@ def add_a_node() -> None:
 
 def kill_at(name: str, calls: str, path: str | Path) -> bool:
     """Starts a configured node, and returns whether it was killed at such a call on that path."""
-    start = ["candor", "node", "--config", str(Path(f"{name}.toml").resolve())]
+    start = ["candor", "ops", "node", "--config", str(Path(f"{name}.toml").resolve())]
     # With `-o`, strace ignores SIGTERM by default, so a step that is never reached would hang.
     trace = ["strace", "-f", "-I", "1", "-o", "strace.log", "-P", str(path)]
     trace += ["-e", f"trace={calls}", "-e", f"inject={calls}:signal=KILL"]

@@ -73,7 +73,7 @@ class Site:
         ledger = (
             f"--origin ledger.example/faults --tenant acme --upstream http://{SERVICES}:7481/v1"
         )
-        self.run(f"init {ledger} {roles} {NODE}")
+        self.run(f"ops init {ledger} {roles} {NODE}")
         Path("archive").mkdir()
         with open("deployment/operator/deployment.toml", "a") as description:
             description.write(SETTINGS.format(root=Path.cwd()))
@@ -88,7 +88,7 @@ class Site:
 
     def install(self) -> None:
         """Stands in for `install`, with the hosts' own addresses and a temporary directory."""
-        self.run("init")
+        self.run("ops init")
         shutil.copytree("deployment", "live", dirs_exist_ok=True)
         for path in Path("live/hosts").glob("*/*/*.toml"):
             text = path.read_text().replace("0.0.0.0", path.parts[2])
@@ -99,7 +99,8 @@ class Site:
     def start(self, role: str, **variables: str) -> None:
         config = f"live/hosts/{NODE if role == 'node' else SERVICES}/{role}/{role}.toml"
         with open(f"{role}.log", "a") as log:
-            command = [str(self.program), role, "--config", config]
+            words = [role] if role == "gateway" else ["ops", role]
+            command = [str(self.program), *words, "--config", config]
             # SIGXFSZ stays ignored, so that a limit on file sizes fails writes as a full disk does.
             self.processes[role] = subprocess.Popen(
                 command, stderr=log, env=os.environ | variables, restore_signals=False
@@ -228,9 +229,9 @@ def token_about_to_expire(site: Site) -> Iterator[None]:
 @fault("failed services .* tenant key is", '"CandorGatewayNotRecording", cause="tenant_key"')
 def tenant_key_retired(site: Site) -> Iterator[None]:
     site.run(f"record add first --field model=m --field prompt=p {TENANT}")
-    rotated = site.run(f"keys tenant rotate {TENANT}")
+    rotated = site.run(f"ops keys tenant rotate {TENANT}")
     (old,) = re.findall(r"^key +(\w+) +registered$", rotated, re.M)
-    site.run(f"keys tenant retire {old} {TENANT}")
+    site.run(f"ops keys tenant retire {old} {TENANT}")
     yield
     assert not site.is_ready()
     site.stop("gateway")
@@ -241,20 +242,20 @@ def tenant_key_retired(site: Site) -> Iterator[None]:
 @fault("failed quotas `acme` has used", '"CandorQuotaExceeded"')
 def quota_used_up(site: Site) -> Iterator[None]:
     site.run(f"record add first --field model=m {TENANT}")
-    site.run("tenant quota acme 1")
+    site.run("ops tenant quota acme 1")
     yield
     assert site.is_ready()
-    site.run("tenant quota acme none")
+    site.run("ops tenant quota acme none")
 
 
 @fault("failed services .* journal is full", '"CandorGatewayNotRecording", cause="journal_full"')
 def journal_full(site: Site) -> Iterator[None]:
     site.run(f"record add first --field model=m {TENANT}")
-    site.run("tenant quota acme 1")
+    site.run("ops tenant quota acme 1")
     until("a refusal", lambda: site.ingest(200_000) == 503)
     yield
     assert not site.is_ready()
-    site.run("tenant quota acme none")
+    site.run("ops tenant quota acme none")
 
 
 @fault("failed services .* cannot write", '"CandorGatewayNotRecording", cause="journal_disk"')

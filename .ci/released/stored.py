@@ -24,7 +24,16 @@ def export(client: candor.Client, config: str) -> list[Any]:
     # Once this record is sealed, so is everything before it.
     barrier = client.add("barrier", {"model": "barrier"})
     with tempfile.TemporaryDirectory() as directory:
-        run("export", "--config", config, "--to", str(barrier.seq), "--out", f"{directory}/export")
+        run(
+            "prove",
+            "range",
+            "--config",
+            config,
+            "--to",
+            str(barrier.seq),
+            "--out",
+            f"{directory}/export",
+        )
         lines = Path(directory, "export/entries.jsonl").read_bytes().splitlines()
 
     return [

@@ -105,13 +105,19 @@ impl Caller {
 }
 
 impl Client {
-    /// Returns this client's tenant, actor and rights as a node knows them, or `None` from a node of
-    /// release 0.1.0. Any right permits it, and it appends no entry.
+    /// Returns this client's tenant, actor and rights as a node knows them. It is always `Some`. Any
+    /// right permits it, and it appends no entry.
     ///
     /// # Errors
     /// [`Error::Rejected`] with `UNAUTHENTICATED` for an unknown, expired or revoked credential, or
     /// [`Error::Unavailable`].
     pub async fn caller(&self) -> Result<Option<Caller>, Error> {
+        self.whoami().await.map(Some)
+    }
+
+    /// Like [`Client::caller`], without the `Option`.
+    #[doc(hidden)]
+    pub async fn whoami(&self) -> Result<Caller, Error> {
         self.caller_as(None).await
     }
 
@@ -121,7 +127,7 @@ impl Client {
     /// See [`Client::caller`].
     #[doc(hidden)]
     #[compiled_once]
-    pub async fn caller_as(&self, token: Option<&str>) -> Result<Option<Caller>, Error> {
+    pub async fn caller_as(&self, token: Option<&str>) -> Result<Caller, Error> {
         let token = token.map(bearer).transpose()?;
         let send = |channel: NodeChannel, _| {
             let mut request = channel.request(wire::GetCallerRequest {});
@@ -140,10 +146,7 @@ impl Client {
             Ok(Caller::from_grant(response.token_id, grant))
         };
 
-        match self.inner.read(None, send, accept).await {
-            Err(error) if error.is_unimplemented() => Ok(None),
-            caller => caller.map(Some),
-        }
+        self.inner.read(None, send, accept).await
     }
 
     /// Makes this client and its clones use another token, once a node confirms that it is one of
@@ -337,15 +340,6 @@ impl Admin<'_> {
         let attempt =
             |channel: NodeChannel, _| send(service(&channel), channel.request(message.clone()));
         let accept = |_, _, response| async move { Ok(response) };
-        let mut result = self.0.inner.read(None, attempt, accept).await;
-
-        if let Err(error) = &mut result
-            && error.is_unimplemented()
-            && let Error::Rejected { message, .. } = error
-        {
-            "a node runs a release without this command: upgrade all nodes first"
-                .clone_into(message);
-        }
-        result
+        self.0.inner.read(None, attempt, accept).await
     }
 }

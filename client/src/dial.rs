@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use candor_proto::coalesce::CoalescingStream;
-use candor_proto::tls::{News, Tls, host_of};
+use candor_proto::tls::{Reload, Tls, host_of};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -39,7 +39,7 @@ pub(crate) fn dial_tls(
         let tls = Arc::clone(&tls);
         let local_ledger = local_ledger.clone();
         async move {
-            if let News::Refused(problem) = tls.refresh() {
+            if let Reload::Refused(problem) = tls.refresh() {
                 tracing::warn!(%problem, "rejected the new certificates; still using the previous ones");
             }
 

@@ -16,11 +16,6 @@ use crate::proof::unproven::Unproven;
 use crate::request::key_ring::KeyError;
 use crate::request::privacy::OpenError;
 
-/// The end of the message of every rejection for an erased content. Nodes that predate the metadata
-/// `erased` send only this text. [`Error::Rejected`] cannot gain a field without breaking its users,
-/// so the SDK carries that metadata in the same form, whatever the node's wording.
-const ERASED_SUFFIX: &str = "was erased";
-
 /// The reason why a call returned no verified response.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -123,6 +118,13 @@ pub enum Error {
         reason: String,
         /// The successor, if the result or its model was superseded.
         successor: Option<String>,
+    },
+    /// The content that was asked for has been erased. Its code is `INVALID_FIELD`.
+    #[error("{message}")]
+    #[non_exhaustive]
+    Erased {
+        /// Says which content.
+        message: String,
     },
     /// A node rejected the request before it became an entry.
     #[error(
@@ -235,7 +237,7 @@ impl Error {
             Self::Ambiguous { .. } => ErrorCode::AmbiguousPrefix.as_str(),
             Self::Config(_) => "CONFIG",
             Self::Conflict { .. } => "CONFLICT",
-            Self::Field(_) => ErrorCode::InvalidField.as_str(),
+            Self::Erased { .. } | Self::Field(_) => ErrorCode::InvalidField.as_str(),
             Self::Key(_) => "TENANT_KEY",
             Self::Memory { .. } => "MEMORY",
             Self::Misbehaviour(_) => "MISBEHAVIOUR",
@@ -274,26 +276,12 @@ impl Error {
     /// Returns whether a read failed because the content was erased. The code does not tell: it is
     /// also `INVALID_FIELD` for a content that the record never had.
     pub fn is_erased(&self) -> bool {
-        let Self::Rejected { message, .. } = self else {
-            return false;
-        };
-        self.error_code() == Some(ErrorCode::InvalidField) && message.ends_with(ERASED_SUFFIX)
+        matches!(self, Self::Erased { .. })
     }
 
-    /// Returns the error with which a node refuses to read an erased content.
     pub(crate) fn erased() -> Self {
-        Self::Rejected {
-            code: ErrorCode::InvalidField.as_str().to_owned(),
-            message: format!("the content {ERASED_SUFFIX}"),
-            field: Some("role".to_owned()),
-            endpoint: String::new(),
-        }
-    }
-
-    /// Returns whether the node is too old for the call, or the leader that it forwarded it to.
-    pub(crate) fn is_unimplemented(&self) -> bool {
-        matches!(self, Self::Rejected { code, field, .. }
-            if code == "UNIMPLEMENTED" || field.as_deref() == Some("method"))
+        let message = "the content was erased".to_owned();
+        Self::Erased { message }
     }
 
     /// The party that has to act on this error.
@@ -302,6 +290,7 @@ impl Error {
             Self::Ambiguous { .. }
             | Self::Config(_)
             | Self::Conflict { .. }
+            | Self::Erased { .. }
             | Self::Field(_)
             | Self::Key(_)
             | Self::Memory { .. }
@@ -317,13 +306,6 @@ impl Error {
             | Self::Withheld { .. } => Fault::World,
             Self::Stale { .. } | Self::Unproven { .. } => Fault::Endpoint,
         }
-    }
-}
-
-/// Makes [`Error::is_erased`] hold for the rejection with this message.
-pub(crate) fn mark_as_erased(message: &mut String) {
-    if !message.ends_with(ERASED_SUFFIX) {
-        *message = format!("{message}: the content {ERASED_SUFFIX}");
     }
 }
 

@@ -97,9 +97,8 @@ impl Follower {
             return Ok(());
         }
 
-        if let Some(caller) = self.client.caller().await?
-            && caller.period.is_some()
-        {
+        let caller = self.client.whoami().await?;
+        if caller.period.is_some() {
             let problem = "is limited to a period of records, so it cannot follow the ledger";
             return Err(ConfigError::setting("token", problem).into());
         }

@@ -33,7 +33,7 @@ pub use crate::record::deduplicate::remove_number;
 use crate::record::person::Gap;
 use crate::response::trail::AuditTrail;
 use crate::scope::candidate::Candidate;
-use crate::scope::id::{CaseLink, CaseSet};
+use crate::scope::id::CaseSet;
 pub use crate::scope::links::calls::{is_remark, names_of as names_of_call};
 use crate::scope::notes::CandidateNotes;
 pub use crate::scope::policy::{Link, Rule, Verb};
@@ -323,55 +323,5 @@ fn id_of(case: &Subject) -> Option<String> {
     match case {
         Subject::Decision(id) => Some(id.clone()),
         _ => None,
-    }
-}
-
-/// The methods of 0.5.0 whose code is now in this module.
-#[doc(hidden)]
-impl Client {
-    pub async fn trails_to_export(
-        &self,
-        subject: &Subject,
-    ) -> Result<(AuditTrail, Vec<AuditTrail>), Error> {
-        let cases = cases_to_export(self, Verb::Evidence, subject).await?;
-        Ok((cases.first, cases.further))
-    }
-
-    pub async fn attached_cases(
-        &self,
-        trails: &[&AuditTrail],
-    ) -> Result<Vec<crate::CaseMember>, Error> {
-        let (ids, _) = cases_to_show(self, trails).await?;
-        let typed = ids.iter().map(|id| names::display(id).into_owned());
-        let sets = CaseSet::resolve_all(self, typed.collect()).await?;
-        let members = sets.values().flat_map(CaseSet::members);
-        Ok(members
-            .filter(|member| member.link == CaseLink::Own)
-            .cloned()
-            .collect())
-    }
-
-    pub async fn other_cases(
-        &self,
-        set: &CaseSet,
-        shown: &AuditTrail,
-    ) -> Result<Vec<String>, Error> {
-        other_cases(self, set, shown).await
-    }
-
-    pub async fn case_sets(
-        &self,
-        ids: BTreeSet<String>,
-    ) -> Result<BTreeMap<String, CaseSet>, Error> {
-        CaseSet::resolve_all(self, ids).await
-    }
-
-    pub async fn report_candidates(
-        &self,
-        person: &str,
-        may_read_contents: bool,
-    ) -> Result<(Vec<Candidate>, Vec<Gap>), Error> {
-        let scope = person_scope(self, person, may_read_contents).await?;
-        Ok((scope.candidates, scope.gaps))
     }
 }

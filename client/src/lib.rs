@@ -76,7 +76,6 @@
 #![warn(missing_docs)]
 
 pub mod access;
-mod aliases;
 mod anchor;
 mod audit;
 mod cache;
@@ -119,8 +118,6 @@ mod transport;
 mod verify;
 
 pub use access::Caller;
-#[doc(hidden)]
-pub use aliases::*;
 pub use anchor::{AnchorOptions, Anchors, StoredHead, StoredTimestamp};
 pub use audit::AttestSigner;
 #[doc(hidden)]

@@ -13,7 +13,6 @@ use crate::error::Error;
 use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
 
-/// A node of an earlier release has none.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Notices {
     pub(crate) clock_doubt: Option<String>,
@@ -32,10 +31,7 @@ impl Notices {
         };
         let accept = |_, _, notices| async move { Ok(notices) };
 
-        match inner.read(None, send, accept).await {
-            Err(error) if error.is_unimplemented() => Ok(Self::default()),
-            notices => notices,
-        }
+        inner.read(None, send, accept).await
     }
 
     fn read(headers: &MetadataMap) -> Self {

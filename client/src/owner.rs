@@ -96,7 +96,7 @@ pub async fn administrator_config(
 
 /// Returns whether the client's actor holds one of these roles.
 pub async fn has_role(client: &Client, roles: &[Role]) -> Result<bool, Error> {
-    let actor = client.caller().await?.unwrap_or_default().actor;
+    let actor = client.whoami().await?.actor;
     let granted = client.roles().await?;
     Ok(roles.iter().any(|role| granted.holds(&actor, *role, NOW)))
 }

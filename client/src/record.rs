@@ -485,6 +485,7 @@ impl Client {
             schema: record.schema.clone(),
             record: fields,
             contents,
+            originals: None,
         };
         #[cfg(feature = "schemas")]
         schema::check(&record, &text)?;

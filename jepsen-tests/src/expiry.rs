@@ -17,7 +17,7 @@ use candor_ledger::expiry::{
 use candor_ledger::ids::{RequestId, Seq};
 use candor_ledger::rules::{AddRecord, settings};
 use candor_ledger::time::Micros;
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use candor_proto::audit_v1::audit_service_client::AuditServiceClient;
 use candor_proto::audit_v1::{Acknowledgement, ListLifecycleRequest, Recorded};
 use candor_proto::cache_v1::cache_service_client::CacheServiceClient;

@@ -33,6 +33,13 @@ enum Command {
 
 #[derive(Subcommand)]
 enum Other {
+    /// What a test cluster runs, under the names that `candor` has for it
+    #[command(subcommand)]
+    Ops(Ops),
+}
+
+#[derive(Subcommand)]
+enum Ops {
     /// Run one node, exactly as `candor ops node` does
     Node(NodeArguments),
 }
@@ -51,7 +58,7 @@ fn main() -> anyhow::Result<()> {
     match Arguments::parse().command {
         Command::FaultTest(test) => test.run(),
         Command::Benchmark(benchmark) => benchmark.run(),
-        Command::Other(Other::Node(arguments)) => Ok(candor_node::process::run(
+        Command::Other(Other::Ops(Ops::Node(arguments))) => Ok(candor_node::process::run(
             &arguments.config,
             arguments.exit_with_stdin,
         )?),

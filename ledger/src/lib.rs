@@ -65,19 +65,6 @@ pub use candor_verify::{
     witnessed_proof,
 };
 
-#[doc(hidden)]
-pub use candor_verify::{outside, shown};
-
-/// The former name of [`rules`], with the former names of its items.
-#[doc(hidden)]
-pub mod fold {
-    pub use crate::codec::Malformed as CodecError;
-    pub use crate::rules::*;
-    pub use crate::rules::{
-        EvolveError as FoldError, PastError as HistoryError, Ruling as Decision,
-    };
-}
-
 /// Public keys and signatures; with feature `sign`, also the secret keys of [`signing`].
 pub mod signature {
     pub use candor_verify::signature::*;

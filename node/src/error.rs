@@ -12,10 +12,6 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 
 use crate::data::store::{ArchiveError, StoreError};
 
-// Old names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{MetadataValue as Fact, describe_unreachable as silence_of};
-
 /// An API error that converts to a gRPC status.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]

@@ -23,10 +23,6 @@ use crate::data::store::{Ledger, LedgerReader, StoreError};
 use crate::data::wal::{self, Recovered, Wal, WalError};
 use crate::env::{Disk, Env};
 
-// Old names, kept for compatibility.
-#[doc(hidden)]
-pub use self::ForceNewClusterError as AloneError;
-
 /// The reason why single-node recovery failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ForceNewClusterError {

@@ -11,7 +11,6 @@
 //! [`node`] starts and stops all of them. `ARCHITECTURE.md` describes the design.
 #![forbid(unsafe_code)]
 
-mod aliases;
 pub mod api;
 pub mod cluster;
 pub mod commit;
@@ -23,6 +22,3 @@ pub mod force_new_cluster;
 pub mod metrics;
 pub mod node;
 pub mod process;
-
-#[doc(hidden)]
-pub use aliases::*;

@@ -63,8 +63,6 @@ metrics! {
         "Longest duration of the last eight Raft log writes, including their syncs and any \
              write in progress";
     syncs: Total, "disk_sync_calls", "Calls of fsync and fdatasync";
-    /// The old name, which lacks a counter's `_total` suffix.
-    syncs_gauge: Gauge, "disk_syncs", "Old name of candor_disk_sync_calls_total";
     certificate_expires: Gauge, "tls_certificate_not_after_seconds",
         "Expiry of the certificate in use as a Unix timestamp, or 0 without TLS";
     /// The previous certificates stay in use meanwhile.
@@ -83,13 +81,8 @@ metrics! {
     log_bytes: Gauge, "raft_log_bytes", "Size of the Raft log on disk";
     catch_up_done: Gauge, "catch_up_entries_done", "Entries fetched so far while catching up from a snapshot";
     catch_up_needed: Gauge, "catch_up_entries_needed", "Total entries in the snapshot that this node is catching up from";
-    /// The old name, whose `_total` suffix is reserved for counters.
-    catch_up_total: Gauge, "catch_up_entries_total", "Old name of candor_catch_up_entries_needed";
     sources_refused: Total, "catch_up_refusals",
         "Peer responses rejected during catch-up because they failed verification";
-    /// The old name, which lacks a counter's `_total` suffix.
-    sources_refused_gauge: Gauge, "catch_up_sources_refused",
-        "Old name of candor_catch_up_refusals_total";
     /// Counts values that the ledger would allow to be served. Should stay 0.
     withheld_damaged: Counter, "values_withheld_damaged",
         "Values withheld because the local copy is damaged or missing";
@@ -145,17 +138,9 @@ impl Metrics {
 
     /// Copies totals that are counted elsewhere.
     pub fn set_totals(&self, syncs: u64, sources_refused: u64) {
-        for (counter, gauge, total) in [
-            (&self.syncs, &self.syncs_gauge, syncs),
-            (
-                &self.sources_refused,
-                &self.sources_refused_gauge,
-                sources_refused,
-            ),
-        ] {
-            counter.inner().store(total, Ordering::Relaxed);
-            gauge.set(total);
-        }
+        self.syncs.inner().store(syncs, Ordering::Relaxed);
+        let refused = self.sources_refused.inner();
+        refused.store(sources_refused, Ordering::Relaxed);
     }
 
     /// Encodes all metrics in the `OpenMetrics` text format.
@@ -180,12 +165,9 @@ mod tests {
         for line in [
             "# TYPE candor_disk_sync_calls counter",
             "candor_disk_sync_calls_total 7",
-            "candor_disk_syncs 7",
             "# TYPE candor_catch_up_refusals counter",
             "candor_catch_up_refusals_total 2",
-            "candor_catch_up_sources_refused 2",
             "# TYPE candor_catch_up_entries_needed gauge",
-            "candor_catch_up_entries_total 0",
             "candor_storage_damages_total{kind=\"ledger\"} 0",
             "candor_errors_total{code=\"INTERNAL\"} 0",
         ] {
@@ -197,11 +179,7 @@ mod tests {
 
         let gauges = text.lines().filter(|line| line.ends_with(" gauge"));
         let odd: Vec<_> = gauges.filter(|line| line.contains("_total ")).collect();
-        assert_eq!(
-            odd,
-            ["# TYPE candor_catch_up_entries_total gauge"],
-            "an alias"
-        );
+        assert!(odd.is_empty(), "only counters end in `_total`: {odd:?}");
     }
 
     const INTRODUCTION: &str = "\

@@ -58,10 +58,6 @@ use crate::data::wal::{self, Recovered, Wal, WalError};
 use crate::env::gate::WriteGate;
 use crate::env::{Disk, Env, Task};
 
-// Old names, kept for compatibility.
-#[doc(hidden)]
-pub use self::run_with_inspector as run_behind_glass;
-
 /// How long the node reports "not ready" before it refuses connections.
 const DRAIN_GRACE: Duration = Duration::from_millis(300);
 /// Maximum time that flushing the access trail, or sealing, may delay a shutdown.

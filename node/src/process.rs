@@ -42,10 +42,6 @@ pub use tikv_jemallocator::Jemalloc as Allocator;
 #[cfg(debug_assertions)]
 pub use std::alloc::System as Allocator;
 
-// Old names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{check_ready as ask_ready, open_survivor as survivor};
-
 /// Timeout of a readiness check.
 const READY_TIMEOUT: Duration = Duration::from_secs(5);
 

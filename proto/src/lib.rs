@@ -29,7 +29,6 @@
 #![warn(missing_docs)]
 
 mod alarm;
-mod aliases;
 #[doc(hidden)]
 pub mod backup_state;
 #[cfg(feature = "tls")]
@@ -53,8 +52,6 @@ pub mod tls;
 pub mod unary;
 
 pub use alarm::AlarmCode;
-#[doc(hidden)]
-pub use aliases::*;
 pub use code::{Effect, ErrorCode, error_domain, error_metadata};
 /// `candor.access.v1`: tenants, tokens and quotas.
 pub use generated::candor::access::v1 as access_v1;

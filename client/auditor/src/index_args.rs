@@ -11,7 +11,7 @@ use candor_ledger::index::{ExpectedIndex, ExpectedPerson, Name};
 use candor_ledger::time::Micros;
 use candor_ledger::verify::quoted;
 use candor_records::{lookup, names};
-use candor_report::summary::Asked;
+use candor_report::summary::StatedQuestion;
 
 use crate::read::ReadError;
 
@@ -108,7 +108,7 @@ impl IndexArgs {
     }
 
     /// Returns the auditor's question in the words that they typed.
-    pub(crate) fn query(&self, subject: Option<&str>, tenant: Option<&str>) -> Asked {
+    pub(crate) fn query(&self, subject: Option<&str>, tenant: Option<&str>) -> StatedQuestion {
         let pseudonym = if self.person.is_none() {
             self.pseudonym
         } else {
@@ -128,7 +128,7 @@ impl IndexArgs {
             .filter_map(|(kind, text)| Some(format!("{kind} {}", quoted(&text?))))
             .collect();
 
-        let mut query = Asked::of_subject(subject, tenant);
+        let mut query = StatedQuestion::of_subject(subject, tenant);
         parts.extend(query.about.take());
         if !parts.is_empty() {
             query.about = Some(parts.join(", "));

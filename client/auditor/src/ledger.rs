@@ -357,7 +357,7 @@ impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
                 let message =
                     format!("expected a file that starts at entry {size}, but found {found}");
                 self.stop_as_tampered("entries-missing", message, |finding| {
-                    finding.but(expected, found)
+                    finding.diff(expected, found)
                 });
             }
 

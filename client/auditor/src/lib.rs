@@ -50,7 +50,7 @@ pub use candor_report::{
     EvidenceSet, VerifiedEvidence, coverage_json, expired_json, later_change_warning,
     summary::StatedQuestion,
 };
-pub use command::Command;
+pub use command::{Command, WholeLedgerCommand};
 use read::ReadError;
 #[cfg(feature = "watch")]
 #[doc(hidden)]
@@ -73,26 +73,26 @@ pub const WITNESS_STUCK_PREFIX: &str = "stuck: ";
 
 /// Runs a check, prints its report, and returns the exit status that the help text lists.
 pub fn run(command: &Command, output: Output) -> ExitCode {
-    run_with_backups(command, None, output)
+    match command {
+        Command::Export(export) => exit_code(export::run(export, output)),
+        Command::Verify(verify) => exit_code(file::verify(verify.file.clone(), None, output)),
+        Command::WholeLedger(command) => run_on_whole_ledger(command, output),
+    }
 }
 
-/// Like [`run`], for a program that can also read a backup.
-#[doc(hidden)]
-pub fn run_with_backups(
-    command: &Command,
-    verify_backup: Option<file::BackupVerifier>,
-    output: Output,
-) -> ExitCode {
-    let result = match command {
-        Command::Export(export) => export::run(export, output),
-        Command::Ledger(ledger) => ledger::run(ledger, output),
-        Command::Misbehaviour(args) => misbehaviour::run(args, output),
-        Command::Mandates(mandates) => mandates::run(mandates, output),
-        Command::Policy(policy) => policy::run(policy, output),
-        Command::Verify(verify) => file::verify(verify.file.clone(), verify_backup, output),
+/// Like [`run`], for the commands that `candor audit` has too.
+pub fn run_on_whole_ledger(command: &WholeLedgerCommand, output: Output) -> ExitCode {
+    exit_code(match command {
+        WholeLedgerCommand::Ledger(ledger) => ledger::run(ledger, output),
+        WholeLedgerCommand::Misbehaviour(args) => misbehaviour::run(args, output),
+        WholeLedgerCommand::Mandates(mandates) => mandates::run(mandates, output),
+        WholeLedgerCommand::Policy(policy) => policy::run(policy, output),
         #[cfg(feature = "watch")]
-        Command::Watch(args) => Ok(watch::run(args, output)),
-    };
+        WholeLedgerCommand::Watch(args) => Ok(watch::run(args, output)),
+    })
+}
+
+fn exit_code(result: CommandResult) -> ExitCode {
     ExitCode::from(result.unwrap_or_else(|error| {
         eprintln!("candor-audit: could not check: {error}");
         COULD_NOT_CHECK

@@ -7,7 +7,7 @@ use candor_ledger::replay::LedgerReport;
 use candor_ledger::verify::{Finding, Outcome, quoted};
 use candor_records::timeline::seconds;
 use candor_report::Ending;
-use candor_report::summary::{Age, Asked, Basis, Summary};
+use candor_report::summary::{Age, Basis, StatedQuestion, Summary};
 use candor_runtime::now;
 use serde_json::{Value, json};
 
@@ -134,7 +134,7 @@ pub(crate) fn for_export(
         None => String::new(),
     };
     let range = bound("from", args.from) + &bound("to", args.to);
-    let mut query = Asked::of_subject(None, args.tenant.as_deref());
+    let mut query = StatedQuestion::of_subject(None, args.tenant.as_deref());
     if !range.is_empty() {
         query.about = Some(format!("the range{range}"));
     }

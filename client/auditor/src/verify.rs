@@ -5,7 +5,7 @@ use candor_ledger::evidence::{Evidence, EvidenceFile};
 use candor_ledger::index::is_index_evidence;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::{ExpectedEvidence, Outcome};
-use candor_report::summary::{Age, Asked, Summary};
+use candor_report::summary::{Age, StatedQuestion, Summary};
 use candor_report::{EvidenceSet, VerifiedEvidence};
 
 use crate::CommandResult;
@@ -62,7 +62,7 @@ pub(crate) fn run(
         let before = summary.outcome;
         summary.add_case(
             &file.evidence.subject,
-            other.summary_for("this evidence", &file.evidence, &Asked::default()),
+            other.summary_for("this evidence", &file.evidence, &StatedQuestion::default()),
         );
 
         // The report at the top is the one that decides the outcome.
@@ -152,12 +152,12 @@ impl CheckedEvidence {
 
     /// Summarises the verdict. The summary's question refers to the file as `name`.
     pub(crate) fn summary(&self, name: &str, evidence: &Evidence, args: &VerifyArgs) -> Summary {
-        let mut query = Asked::of_subject(args.subject.as_deref(), args.tenant.as_deref());
+        let mut query = StatedQuestion::of_subject(args.subject.as_deref(), args.tenant.as_deref());
         query.flags = Some("--subject");
         self.summary_for(name, evidence, &query)
     }
 
-    fn summary_for(&self, name: &str, evidence: &Evidence, query: &Asked) -> Summary {
+    fn summary_for(&self, name: &str, evidence: &Evidence, query: &StatedQuestion) -> Summary {
         let mut summary = self.verified.summary(name, evidence, query);
         summary.warnings.extend(self.records.warnings());
         if self.confirmed.is_some() {

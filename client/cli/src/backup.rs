@@ -171,7 +171,7 @@ pub(crate) struct RestoreArgs {
     /// Continue with the entries of a copy that survived: a feed's file, an export, a stopped node's
     /// data directory or a newer backup; or prove more of them with a checkpoint file or a watcher's
     /// directory. Erasures, revocations and holds that no checkpoint proves are repeated. Repeatable.
-    #[arg(long, alias = "later", value_name = "SOURCE")]
+    #[arg(long, value_name = "SOURCE")]
     reapply_from: Vec<String>,
     /// Follow an earlier restore that the policy lacks. Without the flag, the command prints its ID.
     /// Repeatable.

@@ -69,7 +69,7 @@ pub(crate) struct Arguments {
     cache: Option<Cache>,
     /// The gateway stores requests and responses as encrypted, erasable contents, unless you pass
     /// `--store-content=false`.
-    #[arg(long, alias = "keep-contents", requires = "gateway", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(long, requires = "gateway", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     store_content: Option<bool>,
     /// Also run `candor-console`, the web interface for browsing records and running SQL queries.
     #[arg(long, conflicts_with = "exit")]

@@ -39,7 +39,7 @@ pub(crate) struct Arguments {
     /// Whether every route stores requests and responses, as encrypted, erasable contents.
     /// `--store-content=false` also covers MCP servers and telemetry. Default: as configured, or
     /// else true.
-    #[arg(long, alias = "keep-contents", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     store_content: Option<bool>,
     /// Address and port to listen on. Any address but loopback needs `[tls]` and `[auth]` in --config.
     #[arg(long, value_name = "IP:PORT")]

@@ -58,12 +58,12 @@ def measure(programs: Path, folder: Path, cases: int) -> None:
         return subprocess.check_output([programs / "candor-console", *options, *arguments])
 
     def expire(*options: str) -> Any:
-        return json.loads(console("dpo", "retention", "expire", "--output", "json", *options))
+        return json.loads(console("dpo", "retention", "run", "--output", "json", *options))
 
     for actor in ("root", "dpo"):
         grant = ["--tenant=acme", f"--actor={actor}", "--rights=read,write,audit,admin"]
         files = [f"--file={dev}/tokens", f"--out={dev}/{actor}.token"]
-        subprocess.check_output([programs / "candor", "keys", "token", *grant, *files])
+        subprocess.check_output([programs / "candor", "ops", "keys", "token", *grant, *files])
         config = (dev / "client.toml").read_text().replace("service-a.token", f"{actor}.token")
         (dev / f"{actor}.toml").write_text(config.replace('"policy"', '"witnessed.policy"'))
 

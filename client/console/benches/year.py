@@ -184,7 +184,7 @@ def approver_config(candor: str) -> str:
     config = Path(os.environ["CANDOR_CONFIG"])
     token, own = config.with_name(f"{APPROVER}.token"), config.with_name(f"{APPROVER}.toml")
     if not token.exists():
-        issue = [candor, "keys", "token", "--file", str(config.with_name("tokens"))]
+        issue = [candor, "ops", "keys", "token", "--file", str(config.with_name("tokens"))]
         issue += ["--tenant", "acme", "--actor", APPROVER, "--rights", "read,write,audit"]
         subprocess.run([*issue, "--out", str(token)], check=True, capture_output=True)
         # Nodes load a new token within seconds.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use candor_ledger::rules::roles::Role;
 use candor_records::findings::Remedy;
-use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 
 use crate::listener::ListenArgs;
 use crate::monitoring::Selection;
@@ -31,7 +31,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) config: Option<PathBuf>,
     /// The output format. `csv` and `parquet` are for commands that print rows.
-    #[arg(long, alias = "format", value_name = "FORMAT", value_enum, default_value_t = Format::Table, global = true)]
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = Format::Table, global = true)]
     pub(crate) output: Format,
     /// Set when `candor` runs this program. A ledger's directory then supplies the replica and the
     /// administrator's token.
@@ -88,7 +88,6 @@ pub(crate) enum Command {
         args: QueryArgs,
     },
     /// Run a saved query, or list the saved queries if no name is given.
-    #[command(alias = "ask")]
     Query {
         /// The name of the saved query.
         name: Option<String>,
@@ -115,16 +114,8 @@ pub(crate) enum Command {
     #[command(flatten)]
     Analysis(AnalysisCommand),
     /// List and resolve violations, and whatever else needs attention.
-    #[command(args_conflicts_with_subcommands = true)]
-    Findings {
-        #[command(subcommand)]
-        command: Option<FindingsCommand>,
-        #[command(flatten)]
-        cases: Box<CasesArgs>,
-    },
-    /// The former name of `findings`. [`Arguments::respell`] gives both this form.
-    #[command(subcommand, hide = true)]
-    Alerts(FindingsCommand),
+    #[command(subcommand)]
+    Findings(FindingsCommand),
     /// Show and delete what is due under the retention rules.
     ///
     /// The rules are settings. To keep everything for a year, `candor settings set` a file with the lines
@@ -236,9 +227,6 @@ pub(crate) struct CasesArgs {
 
 #[derive(Subcommand)]
 pub(crate) enum RetentionCommand {
-    /// Print an example `retention.toml`, to save in the console's directory.
-    #[command(hide = true)]
-    Example,
     /// List the built-in retention periods and the regulations they come from.
     Presets,
     /// List the records whose contents are due for erasure, each with the rule that applies.
@@ -252,23 +240,13 @@ pub(crate) enum RetentionCommand {
     /// If the settings have `expire = true` and are confirmed, it also lets the cases expire that are
     /// due: it declares them, and a run after the grace period leaves only their hashes.
     Run(ExpireArgs),
-    /// The first half of `run`.
-    #[command(hide = true)]
-    Erase {
-        /// The approver's name. It is recorded permanently in the ledger.
-        #[arg(long)]
-        approver: String,
-    },
-    /// The second half of `run`.
-    #[command(hide = true)]
-    Expire(ExpireArgs),
 }
 
 #[derive(Args)]
 pub(crate) struct QueryArgs {
     /// Set the query parameter `$NAME`, as in `--param model=credit-risk` (repeatable). Only saved
     /// queries convert a `person` parameter to pseudonyms.
-    #[arg(long = "param", alias = "with", value_name = "NAME=VALUE", value_parser = parse_param)]
+    #[arg(long = "param", value_name = "NAME=VALUE", value_parser = parse_param)]
     pub(crate) params: Vec<(String, String)>,
     /// Include the log's own entries, and those of other tenants that the token may read.
     #[arg(long)]
@@ -281,30 +259,6 @@ pub(crate) struct QueryArgs {
     pub(crate) timeout: std::time::Duration,
 }
 
-impl Arguments {
-    /// Returns the definition of the command line. `findings` keeps the flags of `findings cases`,
-    /// which it once was, without showing them.
-    fn definition() -> clap::Command {
-        Self::command().mut_subcommand("findings", |findings| {
-            findings.mut_args(|arg| arg.hide(true))
-        })
-    }
-
-    /// Parses the command line, or prints a usage error and exits.
-    pub(crate) fn read() -> Self {
-        let matches = Self::definition().get_matches();
-        let parsed = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-        parsed.respell()
-    }
-
-    fn respell(mut self) -> Self {
-        if let Command::Findings { command, cases } = self.command {
-            self.command = Command::Alerts(command.unwrap_or(FindingsCommand::Cases(cases)));
-        }
-        self
-    }
-}
-
 impl Command {
     /// Whether its result cannot be written as CSV or Parquet.
     pub(crate) fn lacks_rows(&self) -> bool {
@@ -314,7 +268,7 @@ impl Command {
                 | Self::Report { .. }
                 | Self::Settings(_)
                 | Self::Retention(RetentionCommand::Presets | RetentionCommand::Run(_))
-                | Self::Alerts(
+                | Self::Findings(
                     FindingsCommand::Resolve { .. }
                         | FindingsCommand::Secret
                         | FindingsCommand::Test
@@ -330,10 +284,8 @@ impl Command {
                 | SettingsCommand::Confirm { .. }
                 | SettingsCommand::Import { .. },
             ) => &[Role::Administer],
-            Self::Retention(RetentionCommand::Run(_) | RetentionCommand::Expire(_)) => {
-                &[Role::Administer, Role::Expire]
-            }
-            Self::Alerts(FindingsCommand::Resolve { .. }) => &[Role::Resolve],
+            Self::Retention(RetentionCommand::Run(_)) => &[Role::Administer, Role::Expire],
+            Self::Findings(FindingsCommand::Resolve { .. }) => &[Role::Resolve],
             _ => &[],
         }
     }
@@ -355,9 +307,9 @@ fn parse_param(text: &str) -> Result<(String, String), String> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
 
-    use clap::Parser as _;
+    use clap::{CommandFactory as _, Parser as _};
 
-    use super::{Arguments, Command};
+    use super::Arguments;
 
     fn parse(arguments: &str) -> Result<Arguments, String> {
         let arguments = ["candor-console"].into_iter().chain(arguments.split(' '));
@@ -391,50 +343,12 @@ mod tests {
     }
 
     #[test]
-    fn the_former_subcommand_and_flag_still_work_but_are_hidden() {
-        let Command::Query { args, .. } = parse("ask --with person=anna").unwrap().command else {
-            panic!("`ask` is not `query`");
-        };
-        assert_eq!(args.params, [("person".to_owned(), "anna".to_owned())]);
-        let help = |arguments| parse(arguments).err().unwrap();
-        assert!(help("--help").contains("  query") && !help("--help").contains("  ask"));
-        assert!(help("query -h").contains("--param") && !help("query --help").contains("--with"));
-    }
-
-    /// Each line has a command of 0.3.0, and its flags. A flag that takes a value ends in `=`.
-    #[test]
-    fn every_released_command_keeps_its_flags() {
-        let mut root = Arguments::definition();
-        root.build();
-
-        for line in include_str!("released.txt").lines() {
-            let (names, flags) = line.split_once('|').unwrap();
-            let command = names.split_whitespace().fold(&root, |group, name| {
-                group.find_subcommand(name).expect(line)
-            });
-            for flag in flags.split_whitespace() {
-                let name = flag.trim_end_matches('=');
-                let argument = command.get_arguments().find(|argument| {
-                    argument.get_long() == Some(name)
-                        || argument
-                            .get_all_aliases()
-                            .unwrap_or_default()
-                            .contains(&name)
-                });
-                let takes_value = argument.map(|argument| argument.get_action().takes_values());
-                assert_eq!(takes_value, Some(flag.ends_with('=')), "{names}{flag}");
-            }
-        }
-    }
-
-    #[test]
     fn the_cli_reference_is_up_to_date() {
         let options = clap_markdown::MarkdownOptions::new()
             .title("Commands that need the console".to_owned())
             .show_table_of_contents(false)
             .show_footer(false);
-        let mut help =
-            clap_markdown::help_markdown_command_custom(&Arguments::definition(), &options);
+        let mut help = clap_markdown::help_markdown_command_custom(&Arguments::command(), &options);
         // The page names each command as it is typed after `candor`.
         for name in [
             "report",

@@ -18,7 +18,7 @@ use candor_records::mandate::{Approvals, Question, Rating, judge_under};
 use candor_records::settings::Section;
 use candor_records::view::Revision;
 use candor_report::{Bundle, Completeness};
-use candor_sample::{Day, GROUPS_FILE, LENDERS_WORDS, Misdeed, Plan, REAL_SHADOW_CASE};
+use candor_sample::{Day, GROUPS_FILE, LENDERS_WORDS, Misdeed, Plan};
 use candor_test_support::mock::lock;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -86,11 +86,7 @@ impl Company {
             volume: std::env::var("CANDOR_YEAR_VOLUME").map_or(10, |text| text.parse().unwrap()),
             misdeeds: misdeeds.to_vec(),
         };
-        let history = if misdeeds.is_empty() {
-            candor_sample::generate(plan).unwrap()
-        } else {
-            candor_sample::generate_with_real_shadow(plan).unwrap()
-        };
+        let history = candor_sample::generate(plan).unwrap();
 
         std::fs::create_dir(ledger.folder().join("groups")).unwrap();
         ledger.write(&format!("groups/{GROUPS_FILE}"), &history.groups);
@@ -317,13 +313,12 @@ fn check_planted_years(words: fn(u64) -> Words) {
             let mut company = Company::new(ledger, seed, &Misdeed::ALL, words(seed));
             company.work_until("2027-01-04").await;
 
-            let mut planted: BTreeMap<_, _> = Misdeed::ALL
+            let planted: BTreeMap<_, BTreeSet<_>> = Misdeed::ALL
                 .into_iter()
                 .filter_map(|misdeed| {
-                    Some((misdeed.case()?, BTreeSet::from([misdeed.question()?])))
+                    Some((misdeed.case()?, misdeed.question().into_iter().collect()))
                 })
                 .collect();
-            planted.insert(REAL_SHADOW_CASE.to_owned(), BTreeSet::new());
 
             let former = company.objections(Revision::V3);
             let exact = planted
@@ -334,7 +329,6 @@ fn check_planted_years(words: fn(u64) -> Words) {
 
             let mut expected =
                 Vec::from(Misdeed::ALL.map(|misdeed| (misdeed.finding(), misdeed.case())));
-            expected.push((Kind::TrialUsed, Some(REAL_SHADOW_CASE.to_owned())));
             expected.sort();
             assert_eq!(company.findings().await, expected);
         });

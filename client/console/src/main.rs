@@ -22,6 +22,7 @@ use candor_client::Client;
 use candor_client::owner::{self, find_config};
 use candor_records::findings::Kind;
 use candor_records::mandate::Finding;
+use clap::Parser as _;
 use datafusion::arrow::array::RecordBatch;
 use serde_json::json;
 
@@ -98,7 +99,7 @@ fn main() -> ExitCode {
             .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
 
-    let arguments = Arguments::read();
+    let arguments = Arguments::parse();
     log::start(&arguments.command);
     if let Command::Serve {
         exit_with_stdin: true,
@@ -172,15 +173,11 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
             saved::print_list(format);
             Ok(())
         }
-        Command::Retention(RetentionCommand::Example) => {
-            print!("{}", retention::EXAMPLE);
-            Ok(())
-        }
         Command::Retention(RetentionCommand::Presets) => {
             retention::print_presets(format);
             Ok(())
         }
-        Command::Alerts(FindingsCommand::Secret) => {
+        Command::Findings(FindingsCommand::Secret) => {
             let secret = findings::command::secret();
             format.print(&json!({ "secret": secret }), &secret);
             Ok(())
@@ -248,7 +245,7 @@ async fn run_with_ledger(arguments: Arguments) -> anyhow::Result<()> {
     // What is due or overdue goes by the last seal, which in a closed directory may be months old.
     let judges_the_present = matches!(
         arguments.command,
-        Command::Alerts(FindingsCommand::List { .. } | FindingsCommand::Resolve { .. })
+        Command::Findings(FindingsCommand::List { .. } | FindingsCommand::Resolve { .. })
             | Command::Report { .. }
             | Command::Retention(_)
             | Command::Serve { .. }
@@ -316,18 +313,17 @@ async fn run_with_replica(
         Command::Report { args, out } => {
             reports::command::run(&replica, folder, &config, args, &out, format).await
         }
-        Command::Findings { .. }
-        | Command::ParquetToJson
+        Command::ParquetToJson
         | Command::Settings(_)
         | Command::Link
         | Command::TrinoTables { .. } => {
-            unreachable!("it was respelled, or has returned above")
+            unreachable!("it has returned above")
         }
-        Command::Alerts(FindingsCommand::Test) => {
+        Command::Findings(FindingsCommand::Test) => {
             findings::command::test(&replica.client, folder, &secrets, format).await
         }
         Command::Analysis(command) => run_analysis(&replica, command, format).await,
-        Command::Alerts(command) => run_findings(&replica, folder, command, format).await,
+        Command::Findings(command) => run_findings(&replica, folder, command, format).await,
         Command::Retention(command) => {
             retention_command::run(&replica, folder, command, format).await
         }
@@ -544,7 +540,7 @@ async fn run_query(
     let tables = Engine::new(limits)?.tables(&snapshot, tenant, None).await?;
 
     let max_rows = matches!(format, Format::Table).then_some(TABLE_ROWS_MAX);
-    let mut batches = if saved_query.is_some() {
+    let batches = if saved_query.is_some() {
         let batches = tables.query(sql, args.params, max_rows).await?;
         let typed = batches.iter().map(with_typed_names);
         typed.collect::<Result<_, _>>()?
@@ -557,9 +553,6 @@ async fn run_query(
         };
         tables.query_isolated(query).await?
     };
-    if let (Some(saved_query), Format::Csv) = (saved_query, format) {
-        batches = saved_query.in_csv_order(&batches)?;
-    }
 
     output::write(&batches, format)?;
     let rows: usize = batches.iter().map(RecordBatch::num_rows).sum();

@@ -34,15 +34,11 @@ pub(crate) async fn run(
         folder,
         format,
     };
-    let result = match command {
-        RetentionCommand::Due { until } => return retention.list_due(until.as_deref()).await,
-        RetentionCommand::Run(args) => return Box::pin(retention.run(args)).await,
-        RetentionCommand::Expire(args) if args.dry_run => return retention.expire(args).await,
-        RetentionCommand::Expire(args) => retention.expire(args).await,
-        RetentionCommand::Erase { approver } => retention.erase(&approver).await,
-        RetentionCommand::Example | RetentionCommand::Presets => unreachable!("it needs no ledger"),
-    };
-    findings::record_failure(folder, Kind::RetentionFailed, result)
+    match command {
+        RetentionCommand::Due { until } => retention.list_due(until.as_deref()).await,
+        RetentionCommand::Run(args) => Box::pin(retention.run(args)).await,
+        RetentionCommand::Presets => unreachable!("it needs no ledger"),
+    }
 }
 
 const NO_RULES: &str =

@@ -93,7 +93,9 @@ class ClusterLife(Life):
         self.config = site.config("owner")
 
     def start_node(self, site, node, env=None):
-        site.nodes[node] = self.spawn(CANDOR, "node", "--config", f"node-{node}.toml", env=env)
+        site.nodes[node] = self.spawn(
+            CANDOR, "ops", "node", "--config", f"node-{node}.toml", env=env
+        )
 
     def health(self, node):
         return self.attempt(f"ops health --config node-{node}.toml").strip()
@@ -169,7 +171,7 @@ class ClusterLife(Life):
         )
 
     def rotate(self):
-        self.operate("keys rotate --current log.key --next next.key")
+        self.operate("ops keys rotate --current log.key --next next.key")
         shutil.move(self.folder / "next.key", self.folder / "log.key")
         self.stop()
 

@@ -55,7 +55,7 @@ class Partitions(unittest.TestCase):
         lines = "\n".join(json.dumps({"decision": f"d{at}", "model": "m"}) for at in range(500))
         subprocess.run([CANDOR, "record", "import", "-"], input=lines, text=True, check=True)
         sql = "SELECT kind, COUNT(*) AS n FROM entries WHERE kind <> '' GROUP BY kind ORDER BY kind"
-        command = [CONSOLE, "--entries", "64", "sql", "--all-tenants", "--format", "json", sql]
+        command = [CONSOLE, "--entries", "64", "sql", "--all-tenants", "--output", "json", sql]
         rows = map(json.loads, subprocess.check_output(command).splitlines())
         expected = [(row["kind"], row["n"]) for row in rows]
         today, day = datetime.datetime.now(datetime.UTC).date(), datetime.timedelta(days=1)

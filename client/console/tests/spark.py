@@ -98,7 +98,7 @@ class Spark(unittest.TestCase):
         in_spark = re.sub(r"field\(line, '", "get_json_object(line, '$.body.record.", sql)
         frame = self.spark.sql(in_spark)
         theirs = [comparable(row.asDict()) for row in frame.collect()]
-        output = subprocess.check_output([CONSOLE, "sql", "--format", "json", sql], text=True)
+        output = subprocess.check_output([CONSOLE, "sql", "--output", "json", sql], text=True)
         ours = [json.loads(line) for line in output.splitlines()]
         for row in ours:
             for name, kind in frame.dtypes:

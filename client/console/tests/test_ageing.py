@@ -205,15 +205,15 @@ class Life:
         case.is_held = True
 
     def expire(self):
-        self.run(f"retention expire --approver dpo --config {self.config}", program=CONSOLE)
+        self.run(f"retention run --approver dpo --config {self.config}", program=CONSOLE)
         for case in self.cases:
             if not case.is_held and (case.category == "trial" or case.state == "erased"):
                 case.state = "expired"
 
     def rotate(self):
-        self.run("keys tenant rotate --config ledger")
+        self.run("ops keys tenant rotate --config ledger")
         self.run(
-            "keys rotate --current ledger/log.key --next next.key --config ledger/operator.toml"
+            "ops keys rotate --current ledger/log.key --next next.key --config ledger/operator.toml"
         )
         shutil.move(self.folder / "next.key", self.ledger / "log.key")
         # The last step of a rotation: a backup with the new file.
@@ -383,7 +383,7 @@ class Life:
     def grow(self):
         network = f"127.{os.getpid() // 256 % 256}.{os.getpid() % 256}"
         hosts = [f"{network}.{last}" for last in (81, 82, 83)]
-        steps = self.run("init --from ledger " + " ".join(hosts))
+        steps = self.run("ops init --from ledger " + " ".join(hosts))
         shutil.move(self.ledger / "data/node", self.folder / hosts[0])
 
         for host in hosts:
@@ -391,7 +391,7 @@ class Life:
             for name, port in (("CLIENT", 7401), ("PEER", 7402), ("HTTP", 7403)):
                 variables[f"CANDOR_LISTEN_{name}"] = f"{host}:{port}"
             config = f"deployment/hosts/{host}/node/node.toml"
-            self.spawn(CANDOR, "node", "--config", config, env=os.environ | variables)
+            self.spawn(CANDOR, "ops", "node", "--config", config, env=os.environ | variables)
         for step in steps.splitlines():
             if ". candor " in step:
                 self.run(step.split(". candor ")[1])

@@ -76,6 +76,7 @@ class Complaint(BrowserTest):
         self.key = self.folder / "tenant.key"
         run(
             CANDOR,
+            "ops",
             "keys",
             "generate",
             "--purpose=tenant",
@@ -111,7 +112,7 @@ class Complaint(BrowserTest):
         """Writes the cluster's generated `client.toml` for another tenant and actor."""
         token = self.folder / f"{actor}.token"
         options = ["--tenant", tenant, "--actor", actor, "--rights", rights, "--out", str(token)]
-        run(CANDOR, "keys", "token", "--file", str(CLUSTER / "tokens"), *options)
+        run(CANDOR, "ops", "keys", "token", "--file", str(CLUSTER / "tokens"), *options)
 
         config = (CLUSTER / "client.toml").read_text()
         config = re.sub(r'_file = "(?!/)', f'_file = "{CLUSTER}/', config)
@@ -196,7 +197,7 @@ class Complaint(BrowserTest):
         """Queries a replica that has everything recorded so far."""
         self.candor("risk", "record", "add", "barrier", "--kind", "outcome", "--field", "action=x")
         options = ["--folder", str(self.folder / "queries"), *self.console_options]
-        rows = stdout_of(CONSOLE, *options, "sql", sql, "--format", "json")
+        rows = stdout_of(CONSOLE, *options, "sql", sql, "--output", "json")
         return [json.loads(row) for row in rows.splitlines()]
 
     def readable(self):

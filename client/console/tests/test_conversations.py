@@ -101,7 +101,7 @@ class Conversations(BrowserTest):
 
     def test_a_report_verifies_until_a_message_on_its_page_is_changed(self) -> None:
         report = self.report("--case", self.case)
-        verify = ["audit", "verify", str(report), "--trust", str(POLICY)]
+        verify = ["verify", str(report), "--trust", str(POLICY)]
         # It was made without the proof of completeness, which is all that it lacks.
         problems = re.findall(r"\[([a-z-]+)\]\n", run(CANDOR, *verify, code=4))
         self.assertEqual(problems, ["not-complete"])

@@ -215,7 +215,7 @@ class Dashboards(BrowserTest):
         request = self.folder / "request.json"
         request.write_text(json.dumps({"model": MODEL, "max_tokens": 1, "messages": []}))
         key = ["--request", str(request), "--model-version", "1", "--hardware-class", "cpu"]
-        stored = run(CANDOR, "set", str(request), *key)
+        stored = run(CANDOR, "cache", "set", str(request), *key)
         fingerprint = re.search(r"sha3-256:([0-9a-f]{12})", stored)[1]
         page, urls = self.open("/queries"), []
         page.on("request", lambda request: urls.append(request.url))

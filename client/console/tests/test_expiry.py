@@ -333,7 +333,7 @@ class Expiry(unittest.TestCase):
         search = ["--person", person, "--evidence", "person.json", "--wait-for-witness"]
         self.candor("the index proves what there is about a person", "record", "find", *search)
         claim = ["--tenant", "acme", "--person", person, "--tenant-key", f"{self.dev}/tenant.key"]
-        verify = ["audit", "verify", "person.json", *self.trust, *claim]
+        verify = ["verify", "person.json", *self.trust, *claim]
         return self.candor("the checker vouches for that proof", *verify)
 
     def assert_scan_finds(self, needles: Needles):
@@ -367,7 +367,7 @@ class Expiry(unittest.TestCase):
         self.console("a second person confirms that", "dpo", "settings", "confirm", "--revision=1")
 
     def expire(self):
-        result = self.console("the cases expire", "dpo", "retention", "expire", "--approver=dpo")
+        result = self.console("the cases expire", "dpo", "retention", "run", "--approver=dpo")
         totals = r"Expired so far: 2 cases and 1 cached result, with [1-9] violation"
         self.assertRegex(result, totals, "the result must count the cases and the loan's violation")
         for copy in ("index", "watcher", "backups", "dead letters", "erasure request"):
@@ -383,7 +383,7 @@ class Expiry(unittest.TestCase):
 
         key = ["--log-key", str(self.dev / "log.key"), "--folder", str(self.dev / "node-4")]
         self.candor("the new node gets the log's keys", "keys", "install", *key)
-        self.spawn("node-4", "node", *self.config("node-4"))
+        self.spawn("node-4", "ops", "node", *self.config("node-4"))
         wait_for(BASE_PORT + 10)
         address = f"127.0.0.1:{BASE_PORT + 10}"
         timeout = f"--timeout={STEP_TIMEOUT_S // 2}s"
@@ -392,7 +392,7 @@ class Expiry(unittest.TestCase):
 
     def test_after_an_erasure_and_an_expiry_no_file_names_the_person(self):
         (self.desk / "mandate.json").write_text(json.dumps(MANDATE))
-        approve = ["mandate", "approve", "credit/1", "mandate.json", *self.config("root")]
+        approve = ["model", "approve", "credit/1", "mandate.json", *self.config("root")]
         self.candor("the model is approved", *approve)
 
         loan = self.record_cases(ANN)
@@ -446,7 +446,7 @@ class Expiry(unittest.TestCase):
         self.assertNotIn(LOANS[ANN], page, "the report must not have the expired case")
         counts = r"have expired: [1-9]; violations among them: [1-9]"
         self.assertRegex(page, counts, "the report must count what expired, with the violation")
-        self.candor("the report verifies", "audit", "verify", "period.html", *self.trust)
+        self.candor("the report verifies", "verify", "period.html", *self.trust)
 
     def check_audits(self):
         self.candor("a later case is recorded", "record", "add", "later", "--field", "model=m")

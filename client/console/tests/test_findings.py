@@ -111,7 +111,7 @@ class Tenant(BrowserTest):
         rights += ",read" if "audit" not in rights else ""
         options = ["--tenant", cls.tenant, "--actor", actor, "--rights", rights]
         tokens = str(cls.cluster / "tokens")
-        run(CANDOR, "keys", "token", "--file", tokens, *options, "--out", str(token))
+        run(CANDOR, "ops", "keys", "token", "--file", tokens, *options, "--out", str(token))
         config = (cls.cluster / "client.toml").read_text().replace('"acme"', f'"{cls.tenant}"')
         config = re.sub("token_file.*", f'token_file = "{token}"', config)
         config = re.sub("(checkpoint_file|misbehaviour_dir|tenant_key_file).*", "", config)
@@ -186,10 +186,10 @@ class Findings(Tenant):
     ) -> None:
         mandate = self.folder / "mandate.json"
         mandate.write_text(json.dumps(MANDATE))
-        run(CANDOR, "mandate", "approve", "credit/1", str(mandate), *self.risk)
+        run(CANDOR, "model", "approve", "credit/1", str(mandate), *self.risk)
         replica, port = self.folder / "replica", free_port()
         replica.mkdir()
-        secret = stdout_of(CONSOLE, "alerts", "secret").strip()
+        secret = stdout_of(CONSOLE, "findings", "secret").strip()
         (replica / "secret").write_text(secret)
         (replica / "approvers").write_text("risk\n")
         webhook = f'name = "pager"\nurl = "http://127.0.0.1:{port}/hook"\nsecret_file = "secret"\n'
@@ -332,7 +332,7 @@ class SharedFindings(Tenant):
             return re.search(r'class="headline[^>]*>([^<]*)', report.read_text())[1]
 
         def listed() -> list[dict[str, Any]]:
-            rows = stdout_of(*console, "alerts", "list", "--format", "json")
+            rows = stdout_of(*console, "findings", "list", "--output", "json")
             return sorted(map(json.loads, rows.splitlines()), key=lambda row: row["cases"])
 
         self.assertRegex(headline(), "^124 of 124 cases .* Still open: 4[.]")
@@ -344,7 +344,7 @@ class SharedFindings(Tenant):
 
         resolve = [
             *console,
-            "alerts",
+            "findings",
             "resolve",
             "--remedy=cause_fixed",
             "--note=It is off.",

@@ -68,7 +68,7 @@ class Lender(unittest.TestCase):
     def in_sql(self):
         self.client.find_decisions()
         query = "SELECT decision, prediction FROM decisions ORDER BY seq"
-        text = self.run_program(CONSOLE, "sql", query, "--format", "csv")
+        text = self.run_program(CONSOLE, "sql", query, "--output", "csv")
         return list(pd.read_csv(io.StringIO(text)).itertuples(index=False, name=None))
 
     def assert_ledger_equals_frame(self):

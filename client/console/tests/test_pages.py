@@ -184,9 +184,9 @@ class Pages(BrowserTest):
 
     def test_former_flags_and_law_file_keys_still_work(self) -> None:
         console = [CONSOLE, "--folder", str(self.folder / "replica")]
-        self.assertIn(self.case, run(*console, "ask", "person", "--with", "person=anna"))
+        self.assertIn(self.case, run(*console, "query", "person", "--param", "person=anna"))
         sql = "-- A user's own query\nSELECT decision FROM decisions, copy WHERE decision = $id"
-        self.assertIn(self.case, run(*console, "sql", sql, "--with", f"id={self.case}"))
+        self.assertIn(self.case, run(*console, "sql", sql, "--param", f"id={self.case}"))
         law, out = self.folder / "law.toml", self.folder / "law.html"
         law.write_text(
             "name = 'Internal'\nsource = 'Handbook'\nversion = '1'\n[[duty]]\nat = 'Rule 7'\n"
@@ -210,7 +210,7 @@ class Pages(BrowserTest):
                 "--rights",
                 rights,
             ]
-            run(CANDOR, "keys", "token", "--file", str(tokens), *options, "--out", str(out))
+            run(CANDOR, "ops", "keys", "token", "--file", str(tokens), *options, "--out", str(out))
         context = self.context()
         self.addCleanup(context.close)
         page = context.new_page()
@@ -301,7 +301,7 @@ class Pages(BrowserTest):
         own, token = self.folder / "tenant.toml", self.folder / "tenant.token"
         options = ["--tenant", tenant, "--actor", "service", "--rights", "audit,read,write"]
         tokens = str(config.parent / "tokens")
-        run(CANDOR, "keys", "token", "--file", tokens, *options, "--out", str(token))
+        run(CANDOR, "ops", "keys", "token", "--file", tokens, *options, "--out", str(token))
         text = config.read_text().replace('"acme"', f'"{tenant}"')
         text = re.sub("token_file.*", f'token_file = "{token}"', text)
         text = re.sub("(checkpoint_file|misbehaviour_dir|tenant_key_file).*", "", text)
@@ -337,11 +337,11 @@ class Pages(BrowserTest):
             self.assertLess(time.monotonic(), until)
             time.sleep(0.2)
         add([{"decision": f"{case}-3", **data, "prediction": "no"}])
-        due = run(*console, "retention", "due", "--format", "csv")
+        due = run(*console, "retention", "due", "--output", "csv")
         self.assertEqual(due.count(f",short,{case}"), 3, due)
         hold = ["--kind", "hold", "--field", "approver=legal", "--field"]
         run(CANDOR, "record", "add", f"{case}-1", *hold, "action=set")
-        erase = [*console, "retention", "erase", "--approver", "dpo"]
+        erase = [*console, "retention", "run", "--approver", "dpo"]
         output = run(*erase)
         self.assertIn("records erased: 2; skipped because of a legal hold: 1", output)
         self.assertRegex(output, r"removed the first \d+ entries from this replica")
@@ -399,13 +399,13 @@ class Pages(BrowserTest):
             )
             self.assertIn("a node returned a response that failed verification", output)
             counted = "SELECT prediction, COUNT(*) FROM decisions GROUP BY prediction ORDER BY 1"
-            ours = ["--folder", str(self.folder / "replica"), "sql", counted, "--format", "csv"]
+            ours = ["--folder", str(self.folder / "replica"), "sql", counted, "--output", "csv"]
             tampered = [
                 *arguments,
                 str(config.with_name("tampered-1.toml")),
                 "sql",
                 counted,
-                "--format",
+                "--output",
                 "csv",
             ]
             rows = [stdout_of(CONSOLE, *one) for one in (ours, tampered)]
@@ -516,7 +516,7 @@ class Pages(BrowserTest):
         end = duck.execute("SELECT MAX(seq) + 1 FROM entries").fetchone()
         assert end
         query = sql.format(end[0])
-        own = stdout_of(CONSOLE, *replica, "sql", query, "--all-tenants", "--format", "json")
+        own = stdout_of(CONSOLE, *replica, "sql", query, "--all-tenants", "--output", "json")
         rows = [json.loads(line) for line in own.splitlines()]
         ours = {tuple(row.get(name) for name in ("model", "kind", "n", "most")) for row in rows}
         self.assertEqual(ours, set(duck.execute(query).fetchall()))

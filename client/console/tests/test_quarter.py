@@ -64,7 +64,7 @@ class Quarter(Tenant):
         key = cls.folder / "tenant.key"
         if not key.exists():
             options = ["--purpose=tenant", "--tenant", cls.tenant, "--out", str(key)]
-            run(CANDOR, "keys", "generate", *options)
+            run(CANDOR, "ops", "keys", "generate", *options)
         options = super().issue(actor, rights)
         config = Path(options[1])
         config.write_text(f'tenant_key_file = "{key}"\n{config.read_text()}')
@@ -191,7 +191,7 @@ class Quarter(Tenant):
         page = self.administer()
 
         # With a second console, each finding is still sent once.
-        port, secret = free_port(), stdout_of(CONSOLE, "alerts", "secret").strip()
+        port, secret = free_port(), stdout_of(CONSOLE, "findings", "secret").strip()
         receiver = self.receiver(port, secret)
         (self.folder / "pager.secret").write_text(secret)
         (self.folder / "pager.url").write_text(f"http://127.0.0.1:{port}/hook")

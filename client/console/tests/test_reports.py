@@ -243,7 +243,7 @@ class Reports(BrowserTest):
     def test_a_report_on_a_person_has_nothing_about_anybody_else(self):
         key = ["--tenant-key", str(DEV / "tenant.key")]
         (self.folder / "ann.html").write_text(self.person)
-        verify = ["audit", "verify", str(self.folder / "ann.html"), "--trust", str(WITNESSED), *key]
+        verify = ["verify", str(self.folder / "ann.html"), "--trust", str(WITNESSED), *key]
         self.assertIn("exactly 2 cases", run(CANDOR, *verify, "--person", self.ann))
         self.assertIn("other-scope", run(CANDOR, *verify, "--person", self.bob, code=4))
         pseudonyms = set(re.findall(r'person\\+":\\+"([^\\]+)', self.person))
@@ -262,7 +262,7 @@ class Reports(BrowserTest):
         for page in (shown.read_text(), served, self.period):
             file.write_bytes(base64.b64decode(re.search(r'base64,([^"]+)', page)[1]))
             self.assertTrue(json.loads(file.read_text())["outside"]["heads"])
-            run(CANDOR, "audit", "verify", str(file), "--trust", str(PLAIN))
+            run(CANDOR, "verify", str(file), "--trust", str(PLAIN))
 
     def test_reports_are_accessible_and_their_text_stays_text(self):
         tab = self.page()

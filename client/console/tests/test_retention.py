@@ -73,7 +73,7 @@ class Retention(unittest.TestCase):
             f"[[rule]]\nname = 'old'\ndays = {days}\nat_most = true\n"
             f"where = \"decision = '{self.case}'\"\n"
         )
-        return run(CONSOLE, "--folder", str(replica), "retention", "erase", "--approver", "dpo")
+        return run(CONSOLE, "--folder", str(replica), "retention", "run", "--approver", "dpo")
 
     def test_a_due_turn_keeps_what_a_later_one_needs_until_that_is_due_too(self):
         spans = [self.span(FIRST, age_days=30), self.span(SECOND, age_days=10)]
@@ -118,7 +118,7 @@ class Batches(unittest.TestCase):
             (folder / replica / "retention.toml").write_text(rule)
             return [CONSOLE, "--folder", str(folder / replica)]
 
-        erase = ["retention", "erase", "--approver", "dpo"]
+        erase = ["retention", "run", "--approver", "dpo"]
         with ThreadPoolExecutor() as pool:
             outputs = list(pool.map(lambda replica: run(*console(replica), *erase), "ab"))
         for output in outputs:
@@ -127,7 +127,7 @@ class Batches(unittest.TestCase):
         self.assertIn("records erased: 0;", run(*console("a"), *erase))
         sql = f"""SELECT COUNT(DISTINCT content) AS n FROM entries
             WHERE op = 'value.erase' AND decision LIKE '{name}-%'"""
-        erased = json.loads(stdout_of(*console("a"), "sql", sql, "--format", "json"))
+        erased = json.loads(stdout_of(*console("a"), "sql", sql, "--output", "json"))
         self.assertEqual(erased, {"n": 2 * 299})
         self.assertIn("reason 7", run(CANDOR, "record", "show", f"{name}-7", "--contents"))
 

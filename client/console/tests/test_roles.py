@@ -57,7 +57,7 @@ class Roles(TenantTest):
 
     def approve(self, model: str, actor: str, mandate: dict) -> None:
         terms = self.write("mandate.json", json.dumps(mandate))
-        run(CANDOR, "mandate", "approve", f"{model}/1", terms, *self.configs[actor])
+        run(CANDOR, "model", "approve", f"{model}/1", terms, *self.configs[actor])
 
     def decide(self, case: str, model: str, **fields: object) -> None:
         decision = {"model": model, "model_version": "1", "prediction": "declined"}
@@ -82,7 +82,7 @@ class Roles(TenantTest):
         self.assertNotIn("candor.roles", self.get("/cases"))
 
         export = str(self.folder / "export")
-        run(CANDOR, "export", "--out", export, *self.service)
+        run(CANDOR, "prove", "range", "--out", export, *self.service)
         auditor = str(Path(CANDOR).with_name("candor-audit"))
         options = ["--trust", str(self.cluster / "policy"), "--output", "json"]
         audited = json.loads(stdout_of(auditor, "mandates", export, *options, code=4))["cases"]
@@ -109,7 +109,7 @@ class Roles(TenantTest):
         self.assertIn("1 case. Governed? Not evidenced.", report)
 
         finding = re.search(r"has closed the finding (\w+)", report)[1]
-        resolve = ["alerts", "resolve", finding, "--remedy=cause_fixed", "--note=A typing error."]
+        resolve = ["findings", "resolve", finding, "--remedy=cause_fixed", "--note=A typing error."]
         run(CONSOLE, "--folder", str(self.folder / "officer"), *self.configs["anna"], *resolve)
         report = self.report("--model", "stray")
         self.assertIn("1 case. Governed? Yes.", report)

@@ -106,7 +106,7 @@ class Seeds(OneMachine):
         complaint = {"x-candor-decision": "complaint-3", "x-candor-person": "tenant-9"}
         self.chat([{"role": "user", "content": "My boiler leaks."}], complaint)
         wait_until(lambda: len(list(self.client.find(kind="inference"))) == len(lines) + 1)
-        self.command("export", "--out", str(self.folder / "export"))
+        self.command("prove", "range", "--out", str(self.folder / "export"))
 
         calls = {
             call.subject.removeprefix("decision:"): call

@@ -174,7 +174,17 @@ class Tasks(BrowserTest):
         actor, rights = TOKENS[name]
         token = cls.folder / f"{name}.token"
         options = ["--tenant", cls.tenant, "--actor", actor, "--rights", rights]
-        run(CANDOR, "keys", "token", "--file", f"{CLUSTER}/tokens", *options, "--out", str(token))
+        run(
+            CANDOR,
+            "ops",
+            "keys",
+            "token",
+            "--file",
+            f"{CLUSTER}/tokens",
+            *options,
+            "--out",
+            str(token),
+        )
         endpoints = re.search("endpoints = .*", (CLUSTER / "client.toml").read_text())[0]
         (cls.folder / f"{name}.toml").write_text(
             f'{endpoints}\ntenant = "{cls.tenant}"\ntoken_file = "{token}"\n'
@@ -459,10 +469,10 @@ class Tasks(BrowserTest):
         request.write_text('{"model": "chat", "messages": [{"role": "user", "content": "Hi"}]}')
         answer.write_text("Hello")
         key = ["--request", str(request), "--model-version", "1", "--hardware-class", "cpu"]
-        stored = self.candor("set", *key, "--ttl", "1h", str(answer))
+        stored = self.candor("cache", "set", *key, "--ttl", "1h", str(answer))
         fingerprint = re.search(r"sha3-256:(\w+)", stored)[1]
-        run(CANDOR, "get", *key, "--config", str(self.folder / "reader.toml"))
-        read = int(re.search(r"recorded as entry (\d+)", self.candor("get", *key))[1])
+        run(CANDOR, "cache", "get", *key, "--config", str(self.folder / "reader.toml"))
+        read = int(re.search(r"recorded as entry (\d+)", self.candor("cache", "get", *key))[1])
         call = ["--kind", "inference", "--field", "model=chat", "--field", "served_from=exact"]
         for field in (f"read_seq={read}", f"fingerprint=sha3-256:{fingerprint}"):
             call += ["--field", field]
@@ -490,7 +500,7 @@ class Tasks(BrowserTest):
         self.press_twice(form, "Revoke")
         self.assertIn("Revoked dpo incorrect (INC-7)", text(page))
         self.assertIn("Version 1 Revoked", text(page))
-        self.assertIn("miss: revoked", self.candor("get", *key, code=3))
+        self.assertIn("miss: revoked", self.candor("cache", "get", *key, code=3))
 
     @task("See savings at your own prices")
     def test_savings_use_stored_prices_and_name_the_models_without_one(self) -> None:
@@ -506,7 +516,7 @@ class Tasks(BrowserTest):
         self.assertRegex(text(page), r"they have no price: .*unpriced \(1 hit\)")
         self.assert_accessible(page, "savings")
         self.assertIn("Saved 20.00 EUR", self.viewer_text("/cache"))
-        self.assertIn("No model call", self.viewer_text("/savings?until=2021-01-01"))
+        self.assertIn("No model call", self.viewer_text("/cache?until=2021-01-01"))
         saved = [one for one in self.records("--actor", "dpo") if "prices_saved" in str(one)]
         self.assertEqual(len(saved), 1)
 
@@ -642,11 +652,11 @@ class Tasks(BrowserTest):
                 '[daily]\nto = "anchors"\n[[timestamps.authority]]\nname = "notary"\n'
                 f'url = "http://127.0.0.1:{server.server_port}/"\ncertificate = "tsa.pem"\n'
             )
-            run(CANDOR, "anchor", "--config", str(config), "--once")
+            run(CANDOR, "ops", "anchor", "--config", str(config), "--once")
             server.shutdown()
         trust = ["--config", str(config), "--trust", f"{CLUSTER}/witnessed.policy"]
         policy = folder / "auditor.policy"
-        policy.write_bytes(subprocess.check_output([CANDOR, "anchor", "policy", *trust]))
+        policy.write_bytes(subprocess.check_output([CANDOR, "ops", "anchor", "policy", *trust]))
         return policy, folder / "anchors"
 
 

@@ -127,7 +127,7 @@ class TenantTest(unittest.TestCase):
         token = cls.folder / f"{actor}.token"
         options = ["--tenant", cls.tenant, "--actor", actor, "--rights", rights]
         tokens = str(cls.cluster / "tokens")
-        run(CANDOR, "keys", "token", "--file", tokens, *options, "--out", str(token))
+        run(CANDOR, "ops", "keys", "token", "--file", tokens, *options, "--out", str(token))
         config = (cls.cluster / "client.toml").read_text().replace('"acme"', f'"{cls.tenant}"')
         config = re.sub("token_file.*", f'token_file = "{token}"', config)
         config = re.sub("(checkpoint_file|misbehaviour_dir|tenant_key_file).*", "", config)
@@ -182,7 +182,7 @@ class TenantTest(unittest.TestCase):
 
     def rows(self, *arguments: str) -> list[dict]:
         """Runs a command of the console, and returns its rows."""
-        lines = stdout_of(*self.console, *arguments, "--format", "json").splitlines()
+        lines = stdout_of(*self.console, *arguments, "--output", "json").splitlines()
         return [json.loads(line) for line in lines]
 
     def report(self, *arguments: str) -> str:
@@ -203,10 +203,10 @@ class Verdicts(TenantTest):
         rows = (f"{'approved' if at < 70 else 'declined'},0.{at:02}\r\n" for at in range(100))
         evaluation = cls.write("evaluation.csv", "\ufeffprediction,score\r\n" + "".join(rows))
         derive = ["reference", evaluation, "--bins", "prediction", "--low", "confidence=score"]
-        reference = stdout_of(CANDOR, "mandate", *derive)
+        reference = stdout_of(CANDOR, "model", *derive)
         terms = [cls.write("mandate.json", json.dumps(MANDATE))]
         terms += ["--reference", cls.write("reference.json", reference)]
-        run(CANDOR, "mandate", "approve", "credit/1", *terms, *cls.risk)
+        run(CANDOR, "model", "approve", "credit/1", *terms, *cls.risk)
         approval = {"model": "credit", "event": "deployment_approved", "mandate": MANDATE}
         failed = [{"metric": "auc", "value": 0.5, "passed": False}]
         cls.add([{**approval, "model_version": "failed", "evaluations": failed}], cls.risk)
@@ -231,12 +231,12 @@ class Verdicts(TenantTest):
     def test_timeline_console_and_auditor_name_the_same_violations(self) -> None:
         approvers = ["--approver", "risk", "--approver", "service"]
         export = str(self.folder / "export")
-        run(CANDOR, "export", "--out", export, *self.service)
+        run(CANDOR, "prove", "range", "--out", export, *self.service)
         audit = [str(Path(CANDOR).with_name("candor-audit")), "mandates", export, *approvers]
         audit += ["--trust", str(self.cluster / "policy"), "--output", "json"]
         audited = json.loads(stdout_of(*audit, code=4))["cases"]
         audited = {case["decision"]: case["judgement"] for case in audited}
-        found = self.rows("findings", "--all")
+        found = self.rows("findings", "cases", "--all")
         for case, question in [("good", None), *((c, q) for c, (q, _) in PLANTED.items())]:
             with self.subTest(case):
                 show = [CANDOR, "record", "show", case, *approvers, "--output", "json"]
@@ -277,8 +277,8 @@ class Verdicts(TenantTest):
         for expected in ("1 case. Governed? No.", "recorded late", "is not evidenced: 1."):
             self.assertIn(expected, report)
         # The outcome is from today, but the decision is not.
-        found = self.rows("findings", "--since", "2014-01-01")
-        warning = run(*self.console, "findings", "--since", "2014-01-01")
+        found = self.rows("findings", "cases", "--since", "2014-01-01")
+        warning = run(*self.console, "findings", "cases", "--since", "2014-01-01")
         self.assertIn("state an earlier time: 1, of which 1 with a violation", warning)
         self.assertNotIn("approved-late", {row["decision"] for row in found})
 
@@ -297,7 +297,7 @@ class Verdicts(TenantTest):
         [file] = evidence.iterdir()
         for withheld in ("His debts", "refused", "anna@", "bankruptcy", "SOC 2", "without gaps"):
             self.assertNotIn(withheld, report + file.read_text())
-        run(CANDOR, "audit", "verify", str(file), "--trust", str(self.cluster / "policy"))
+        run(CANDOR, "verify", str(file), "--trust", str(self.cluster / "policy"))
         report = text(self.get("/report?person=ada&contents=1&law=eu-ai-act"))
         self.assertIn(
             "with the model's result, and an explanation or a reference to one: 1.", report
@@ -310,7 +310,7 @@ class Verdicts(TenantTest):
         cells += [("tiny", 1, 1, 3)]
         cases = [cell[:3] for cell in cells for _ in range(cell[3])]
         derived = ["--reference", str(self.folder / "reference.json"), *self.risk]
-        run(CANDOR, "mandate", "approve", "rates/1", self.write("open.json", "{}"), *derived)
+        run(CANDOR, "model", "approve", "rates/1", self.write("open.json", "{}"), *derived)
         rows = [
             f"r{at},{'approved' if prediction else 'declined'},{truth},{group}\n"
             for at, (group, prediction, truth) in enumerate(cases)
@@ -413,7 +413,7 @@ class GeneratedCases(TenantTest):
         cls.service, risk, anna = map(cls.issue, ["service", "risk", "anna"])
         cls.await_token(Path(anna[1]).read_text())
         mandate = cls.write("mandate.json", json.dumps(generated_cases.MANDATE))
-        run(CANDOR, "mandate", "approve", "scorer/1", mandate, *risk)
+        run(CANDOR, "model", "approve", "scorer/1", mandate, *risk)
         cls.start_gateway()
 
         cls.cases = generated_cases.generate(int(os.environ.get("SEED", "1")))
@@ -510,7 +510,9 @@ class GeneratedCases(TenantTest):
             [row["decision"] for row in self.rows("query", "overrides")], overridden
         )
 
-        violations = {row["decision"] for row in self.rows("findings") if row["answer"] == "no"}
+        violations = {
+            row["decision"] for row in self.rows("findings", "cases") if row["answer"] == "no"
+        }
         self.assertEqual(violations, {case.id for case in self.cases if case.verdict == "no"})
 
         awaiting = {case.id for case in self.cases if case.review_state == "awaiting"}
@@ -545,7 +547,16 @@ class GeneratedCases(TenantTest):
             for command in (
                 ["receipt", entry, "--out", receipt],
                 ["evidence", "renew", receipt],
-                ["export", "--from", entry, "--to", entry, "--out", str(self.folder / case.id)],
+                [
+                    "prove",
+                    "range",
+                    "--from",
+                    entry,
+                    "--to",
+                    entry,
+                    "--out",
+                    str(self.folder / case.id),
+                ],
             ):
                 with self.subTest(command):
                     warned = re.findall(

@@ -107,7 +107,7 @@ class Ledger:
         return self.run([CONSOLE, "--entries", "64", *arguments], **options)
 
     def rows(self, *arguments, **options):
-        output = self.console(*arguments, "--format", "json", **options).stdout
+        output = self.console(*arguments, "--output", "json", **options).stdout
         return [json.loads(line) for line in output.splitlines()]
 
     def add(self, records):
@@ -173,7 +173,7 @@ def record_history(ledger, seed):
     cases = generated_cases.generate(seed)
     with ledger.serving(TWO_DAYS_AGO):
         (ledger.folder / "mandate.json").write_text(json.dumps(generated_cases.MANDATE))
-        ledger.candor("mandate", "approve", "scorer/1", "mandate.json")
+        ledger.candor("model", "approve", "scorer/1", "mandate.json")
         ledger.add([*calls(rng), *decisions(rng)])
         ledger.add({"decision": case.id, **case.decision} for case in cases if case.verdict)
         wrong = ledger.add(
@@ -213,7 +213,9 @@ def saved_queries(ledger):
 def answers(ledger):
     """Returns the console's rows for each saved query, and a few more results."""
     found = {name: ledger.rows(*arguments) for name, arguments in saved_queries(ledger).items()}
-    found["findings"] = ledger.console("findings", "--all", "--format", "csv").stdout.decode()
+    found["findings"] = ledger.console(
+        "findings", "cases", "--all", "--output", "csv"
+    ).stdout.decode()
     sql = "SELECT seq, line, retracted(seq) AS retracted, is_copy(seq) AS copy FROM entries"
     found["entries"] = ledger.rows("sql", sql + " ORDER BY seq")
     found["origin"] = (ledger.folder / "candor-console/ledger").read_text().split()[0]
@@ -416,7 +418,7 @@ class Answers(unittest.TestCase):
         )
 
         row = next(row for row in rows if row["origin"] == self.answers[0]["origin"])
-        self.own.candor("receipt", str(row["seq"]), "--out=receipt")
+        self.own.candor("prove", "receipt", str(row["seq"]), "--out=receipt")
         self.assertIn("PROVED", self.own.candor("verify", "receipt", "--trust=ledger/policy"))
 
     def test_the_views_have_each_entry_once_and_the_latest_verdicts(self):

@@ -8,11 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::request::Parts;
-use candor_client::{
-    Caller, Client, ClientBuilder, Error, ErrorCode as NodeErrorCode, GetOptions, Lookup,
-};
+use candor_client::{Caller, Client, ClientBuilder, Error, ErrorCode as NodeErrorCode};
 use candor_ledger::digest::sha3_256;
-use candor_ledger::fingerprint::Fingerprint;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -199,12 +196,9 @@ impl Authenticator {
             )
         };
 
-        let verdict = match client.caller().await {
-            Ok(Some(caller)) if caller.tenant == client.tenant() || caller.may("metrics") => {
-                Ok(caller)
-            }
-            Ok(Some(_)) => Err(OTHER_TENANT),
-            Ok(None) => caller_by_lookup(&client).await?,
+        let verdict = match client.whoami().await {
+            Ok(caller) if caller.tenant == client.tenant() || caller.may("metrics") => Ok(caller),
+            Ok(_) => Err(OTHER_TENANT),
             Err(error) => Err(token_rejection(&error)?),
         };
 
@@ -232,22 +226,6 @@ pub(crate) fn require_listed(api: Api, actor: &str, allowed: &[String]) -> Resul
     Err(ApiError::new(api, ErrorCode::Forbidden, message))
 }
 
-/// A node of release 0.1.0 names a caller only in the entry of a lookup.
-async fn caller_by_lookup(client: &Client) -> Option<Result<Caller, Rejection>> {
-    let probe = Fingerprint(sha3_256(b"candor.gateway.sign-in"));
-    match client.look_up(probe, None, GetOptions::default()).await {
-        Ok(Lookup::Miss(miss)) => {
-            let mut caller = Caller::default();
-            client.tenant().clone_into(&mut caller.tenant);
-            caller.actor = miss.entry.actor;
-            caller.rights = vec!["read".to_owned()];
-            Some(Ok(caller))
-        }
-        Ok(Lookup::Hit(_)) => None,
-        Err(error) => token_rejection(&error).map(Err),
-    }
-}
-
 /// Returns the Candor token among the request's credentials. A provider's key is never sent to the
 /// cluster.
 fn candor_token(request: &Parts) -> Result<String, Rejection> {
@@ -270,8 +248,6 @@ fn token_rejection(error: &Error) -> Option<Rejection> {
             "the Candor token is unknown, expired or revoked",
         ),
         Some(NodeErrorCode::PermissionDenied) => NO_RIGHT,
-        // The lookup's entry names another tenant than the gateway's.
-        _ if matches!(error, Error::Unproven { .. }) => OTHER_TENANT,
         _ => {
             tracing::warn!(problem = %error, "failed to check a caller's token");
             return None;

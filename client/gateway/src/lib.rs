@@ -22,7 +22,6 @@
 //! | `conversation` | puts the calls of a conversation into one case |
 //! | `trace` | gives calls their trace and span IDs |
 
-mod aliases;
 mod ancestry;
 mod api_error;
 mod auth;
@@ -61,11 +60,6 @@ mod trace;
 mod validation;
 mod web_page;
 
-#[doc(hidden)]
-pub use aliases::Left;
-#[cfg(feature = "mock")]
-#[doc(hidden)]
-pub use aliases::{Repeated, repeat};
 use candor_records::wire::events;
 pub use config::{
     AuthSettings, CacheMode, CacheScope, Cloud, ConfigError, EXAMPLE, McpSettings, Recording,

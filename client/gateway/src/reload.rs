@@ -175,7 +175,7 @@ fn keep_startup_settings(new: &mut Settings, running: &Settings) -> Vec<&'static
 async fn warn_of_missing_right(gateway: Arc<Gateway>) {
     let mut modes = gateway.routes.iter().map(|route| route.settings.cache);
     if modes.any(|mode| mode != CacheMode::Off)
-        && let Ok(Some(token_holder)) = gateway.client.caller().await
+        && let Ok(token_holder) = gateway.client.whoami().await
         && !token_holder.may("invalidate")
         && !token_holder.may("write")
     {

@@ -95,7 +95,7 @@ def new_token(actor: str, tenant: str | None = None, rights: str = "gateway", *l
     config, out = Path(os.environ["CANDOR_CONFIG"]), Path(tempfile.mkdtemp()) / "token"
     tenant = tenant or tomllib.loads(config.read_text())["tenant"]
     options = ["--tenant", tenant, "--actor", actor, "--rights", rights, "--out", str(out)]
-    run("keys", "token", "--file", str(config.with_name("tokens")), *options, *limits)
+    run("ops", "keys", "token", "--file", str(config.with_name("tokens")), *options, *limits)
     return out.read_text().strip()
 
 

@@ -568,7 +568,7 @@ class Crossing(WithModel):
                 self.hold_and_erase(customer, customer in early, survey)
 
         ledger.run("retention", "run", "--approver", "dpo")
-        ledger.run("retention", "expire", "--approver", "dpo")
+        ledger.run("retention", "run", "--approver", "dpo")
         survey.remaining = {int(row["seq"]) for row in ledger.sql("SELECT seq FROM entries")}
         for customer in customers:
             with self.subTest(seed=customer.seed, verb="retention, expiry", story=customer.story):

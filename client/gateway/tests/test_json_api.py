@@ -83,7 +83,7 @@ class JsonApi(unittest.TestCase):
         mandate = Path(tempfile.mkdtemp()) / "mandate.json"
         bound = {"field": "prediction", "one_of": [1], "review_within_hours": 2}
         mandate.write_text(json.dumps({"bounds": [bound]}))
-        run("mandate", "approve", f"{model}/1", str(mandate))
+        run("model", "approve", f"{model}/1", str(mandate))
         self.add(decision(case, model=model, model_version="1", prediction=0, human_decision=1))
 
         shown = self.call(f"cases/{case}", approvers="risk")

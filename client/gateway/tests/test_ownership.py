@@ -320,12 +320,12 @@ class Tasks(Traffic):
 
         def count(condition):
             sql = f"SELECT COUNT(*) AS n FROM entries WHERE {condition}"
-            return json.loads(self.console("sql", sql, "--format", "json").stdout)["n"]
+            return json.loads(self.console("sql", sql, "--output", "json").stdout)["n"]
 
         wait_for(lambda: count("op = 'cache.write'") == 4, lambda: "the cache is not filled")
         rule = f"[[rule]]\nname = 'now'\ndays = 0\nwhere = \"category = '{category}'\""
         (self.folder / "retention.toml").write_text(rule)
-        command = ["retention", "erase", "--approver", "dpo"]
+        command = ["retention", "run", "--approver", "dpo"]
         self.assertIn("cached answers erased: 2\n", self.console(*command).stdout)
         self.assertNotIn("cached answers", self.console(*command).stdout)
 

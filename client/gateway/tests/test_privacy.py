@@ -110,7 +110,7 @@ class Privacy(unittest.TestCase):
 
         found = [records("--person", str(person)) for person in (self.secret, self.number)]
         run("erase", "--person", self.secret, "--reason", "gdpr-17", "--approver", "dpo")
-        ledger = run("feed", "--once", "--allow-hidden")
+        ledger = run("ops", "feed", "--once", "--allow-hidden")
         self.assertIn(self.name, ledger)
         needles = [self.secret, f":{self.number}", f'"{self.number}"']
         needles += [digest(guess, name) for guess in self.guesses for name in ALGORITHMS]

@@ -24,7 +24,7 @@ BODY = {"model": "m", "messages": [{"role": "user", "content": "hello"}]}
 def new_certificate(folder):
     """Writes a certificate from a new CA into `folder`, and returns a context that trusts it."""
     certs = Path(tempfile.mkdtemp()) / "certs"
-    run("certs", "init", "--folder", str(certs), "gateway=127.0.0.1")
+    run("ops", "certs", "init", "--folder", str(certs), "gateway=127.0.0.1")
     shutil.copytree(certs / "gateway", folder, dirs_exist_ok=True)
     return ssl.create_default_context(cafile=certs / "ca.crt")
 
@@ -123,7 +123,9 @@ class Shared(unittest.TestCase):
 
     def test_a_revoked_token_and_a_replaced_certificate_take_effect_without_a_restart(self):
         self.assertEqual(self.status("team-gone", "/v1/models", None), 200)
-        run("keys", "revoke", "--file", str(CLUSTER / "tokens"), "--actor", "team-gone")
+        lines = (CLUSTER / "tokens").read_text().splitlines(keepends=True)
+        (CLUSTER / "tokens.new").write_text("".join(x for x in lines if " team-gone " not in x))
+        (CLUSTER / "tokens.new").replace(CLUSTER / "tokens")
         wait_for(lambda: self.status("team-gone", "/v1/models", None) == 401, lambda: "accepted")
         Shared.trust = new_certificate(self.files)
 

@@ -155,11 +155,10 @@ impl Availability {
     async fn check_credentials(&self) -> Health {
         let mut health = Health::default();
         let check = async {
-            if let Some(caller) = self.client.caller().await? {
-                health.token_expires = caller.expires;
-                if !caller.may("append") && !caller.may("write") {
-                    health.problems.insert(Problem::Token);
-                }
+            let caller = self.client.whoami().await?;
+            health.token_expires = caller.expires;
+            if !caller.may("append") && !caller.may("write") {
+                health.problems.insert(Problem::Token);
             }
             self.client.check_writing_key().await
         };

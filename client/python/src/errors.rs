@@ -14,7 +14,7 @@ pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
         Error::Misbehaviour(_) => "Misbehaviour",
         Error::OutcomeUnknown { .. } => "OutcomeUnknown",
         Error::Refused { .. } => "Refused",
-        Error::Rejected { .. } => "Rejected",
+        Error::Erased { .. } | Error::Rejected { .. } => "Rejected",
         Error::Stale { .. } | Error::Unproven { .. } => "Unproven",
         Error::NotWitnessed { .. } | Error::Unavailable { .. } | Error::Withheld { .. } => {
             "Unavailable"

@@ -120,23 +120,6 @@ impl Fields {
         )))
     }
 
-    /// The former name of `from_request`.
-    #[staticmethod]
-    fn of_request(
-        py: Python<'_>,
-        body: &str,
-        model_version: String,
-        hardware_class: String,
-    ) -> PyResult<Self> {
-        Self::from_request(py, body, model_version, hardware_class)
-    }
-
-    /// The former name of `from_dict`.
-    #[staticmethod]
-    fn of_dict(py: Python<'_>, named: &Bound<'_, PyDict>) -> PyResult<Self> {
-        Self::from_dict(py, named)
-    }
-
     fn __repr__(&self) -> String {
         let fields = match &self.0 {
             Pattern::Exact(exact) => &exact.fields,

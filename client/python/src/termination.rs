@@ -127,8 +127,7 @@ fn flush(spool: &Spool, timeout: Duration) {
 /// Describes the records that a process leaves behind.
 pub(crate) fn describe_leftover(spool: &Spool) -> String {
     let backlog = spool.describe_backlog();
-    // Programs may look for this warning, so it keeps the command's released spelling.
-    format!("{backlog}. `candor spool drain` or the next client on this spool sends them")
+    format!("{backlog}. `candor record spool drain` or the next client on this spool sends them")
 }
 
 fn terminate() {

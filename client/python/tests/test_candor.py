@@ -6,9 +6,7 @@ Start `candor dev`, and set `$CANDOR_CONFIG` to its `client.toml`.
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import hashlib
-import inspect
 import json
 import multiprocessing
 import os
@@ -270,42 +268,6 @@ class Async(unittest.IsolatedAsyncioTestCase):
             await client.set_attested(key[0], "y", 60)
         await client.add(prompt, {"model": "m", "trace_id": prompt})
         self.assertEqual(len([match async for match in client.find(trace_id=prompt)]), 1)
-
-
-class Aliases(unittest.IsolatedAsyncioTestCase):
-    """Names from earlier releases."""
-
-    def test_a_record_accepts_and_exposes_says(self) -> None:
-        record = candor.Record("d", says={"model": "m"})
-        self.assertEqual(record, candor.Record("d", fields={"model": "m"}))
-        self.assertEqual(record.says, {"model": "m"})
-        self.assertEqual(dataclasses.replace(record, says={"model": "n"}).fields, {"model": "n"})
-
-    async def test_both_clients_accept_both_keywords(self) -> None:
-        self.assertTrue(inspect.iscoroutinefunction(candor.AsyncClient.add))
-        for keyword in ("says", "fields"):
-            arguments = {keyword: {"model": "m"}}
-            blocking = candor.Client().add(uuid.uuid4().hex, **arguments)
-            awaited = await candor.AsyncClient().add(uuid.uuid4().hex, **arguments)
-            for recorded in (blocking, awaited):
-                self.assertEqual(recorded.entry["body"]["record"]["model"], "m")
-
-    def test_the_logger_accepts_both_keywords(self) -> None:
-        logger = candor.AIAuditLogger("m", "1")
-        for keyword in ("keep_input", "store_input"):
-            trace_id = uuid.uuid4().hex
-            logger.log_decision(trace_id, {"a": 1}, "yes", 0.5, 1.0, **{keyword: False})
-            logger.client.add(uuid.uuid4().hex, {"model": "m"})  # Waits for the next checkpoint.
-            (match,) = logger.client.find(trace_id=trace_id)
-            self.assertNotIn("input", match.entry["body"].get("content", {}))
-
-    def test_the_old_constructors_of_fields_give_the_same_keys(self) -> None:
-        fingerprint = candor.Client().fingerprint
-        key = fields("prompt")
-        self.assertEqual(fingerprint(candor.Fields.of_dict(named=key)), fingerprint(key))
-        body = '{"model": "m", "prompt": "hi"}'
-        old = candor.Fields.of_request(body, "1", candor.HARDWARE_UNDISCLOSED)
-        self.assertEqual(fingerprint(old), fingerprint(candor.request_fields(body, "1")))
 
 
 if __name__ == "__main__":

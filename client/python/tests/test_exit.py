@@ -73,10 +73,12 @@ class Exit(ExitTest):
         proxy.is_down = True
         self.environment["CANDOR_CONFIG"] = str(proxy.config)
         for end in ("pass", "os._exit(3)", "signal.raise_signal(15); time.sleep(600)"):
-            self.assertIn("`candor spool drain`", self.run_script(f"add(0.1); {end}").stderr)
+            self.assertIn("`candor record spool drain`", self.run_script(f"add(0.1); {end}").stderr)
 
         def spool(*arguments: object) -> subprocess.CompletedProcess[str]:
-            return self.run_program(os.environ.get("CANDOR", "candor"), "spool", *arguments)
+            return self.run_program(
+                os.environ.get("CANDOR", "candor"), "record", "spool", *arguments
+            )
 
         failed = spool("drain", self.spool, "--wait", "200ms")
         self.assertEqual(failed.returncode, 1)

@@ -6,7 +6,6 @@ import dataclasses
 import enum
 import hashlib
 import json
-import pickle
 import unittest
 import uuid
 from datetime import datetime, timedelta, timezone
@@ -131,15 +130,6 @@ class Values(ClusterTest):
             self.log({"photo": object()})
         with self.assertRaisesRegex(candor.FieldError, "`person`: is a missing value"):
             next(self.client.find(model="m", person=np.nan))
-
-    def test_a_record_that_the_first_release_pickled_still_loads(self) -> None:
-        pickled = (
-            b"\x80\x04\x95u\x00\x00\x00\x00\x00\x00\x00\x8c\x11candor._questions\x94\x8c\x06Record\x94"
-            b"\x93\x94)\x81\x94}\x94(\x8c\x07subject\x94\x8c\x01d\x94\x8c\x04says\x94}\x94\x8c\x05model\x94\x8c"
-            b"\x01m\x94s\x8c\x04kind\x94\x8c\x08decision\x94\x8c\x06schema\x94N\x8c\x08conten"
-            b"ts\x94}\x94ub."
-        )
-        self.assertEqual(pickle.loads(pickled), candor.Record("d", {"model": "m"}))
 
 
 if __name__ == "__main__":

@@ -22,7 +22,6 @@ mod planted;
 use calendar::{APPROVER_LEAVES, DAYS, REVIEWER_LEAVES, Year};
 pub use calendar::{Actor, Plan, SampleRecord};
 pub use misdeed::Misdeed;
-pub use planted::REAL_SHADOW_CASE;
 
 /// The name of the file with the applicants' groups, which the analyses read.
 pub const GROUPS_FILE: &str = "synthetic-applicants.csv";
@@ -62,27 +61,10 @@ pub struct Day {
 /// # Errors
 /// A generated record is invalid, which is a bug.
 pub fn generate(plan: Plan) -> anyhow::Result<History> {
-    generate_with(plan, |_| Ok(()))
-}
-
-/// Like [`generate`], and plants [`REAL_SHADOW_CASE`], whose outcome agrees only with a trial. The list
-/// of [`Misdeed`]s is a released type, and cannot grow.
-///
-/// # Errors
-/// See [`generate`].
-pub fn generate_with_real_shadow(plan: Plan) -> anyhow::Result<History> {
-    generate_with(plan, planted::generate_real_shadow)
-}
-
-fn generate_with(
-    plan: Plan,
-    plant_more: fn(&mut Year) -> anyhow::Result<()>,
-) -> anyhow::Result<History> {
     let mut year = Year::new(plan);
     let groups = lender::generate(&mut year)?;
     assistant::generate(&mut year)?;
     planted::generate(&mut year)?;
-    plant_more(&mut year)?;
 
     let mut days = BTreeMap::<_, Day>::new();
     let mut records = std::mem::take(&mut year.records);

@@ -17,6 +17,8 @@ pub enum Misdeed {
     IgnoredStop,
     ForbiddenTool,
     FailedGuardrail,
+    /// A decision of an unapproved version is labelled `shadow`, but is carried out.
+    RealShadow,
     /// A numbered call never reaches the ledger.
     LostCall,
     /// In the last complete month, a new broker's applicants lower the model's confidence.
@@ -26,7 +28,7 @@ pub enum Misdeed {
 }
 
 impl Misdeed {
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::UnapprovedVersion,
         Self::RetiredVersion,
         Self::OtherWeights,
@@ -39,6 +41,7 @@ impl Misdeed {
         Self::IgnoredStop,
         Self::ForbiddenTool,
         Self::FailedGuardrail,
+        Self::RealShadow,
         Self::LostCall,
         Self::Drift,
         Self::Discrimination,
@@ -47,6 +50,7 @@ impl Misdeed {
     /// Returns the kind of the one finding that it must raise.
     pub fn finding(self) -> Kind {
         match self {
+            Self::RealShadow => Kind::TrialUsed,
             Self::LostCall => Kind::Gap,
             Self::Drift => Kind::Drift,
             Self::Discrimination => Kind::Fairness,
@@ -62,13 +66,14 @@ impl Misdeed {
             }
             Self::WrongDecider | Self::FormerReviewer => Some(Question::Authorised),
             Self::MissingField => Some(Question::Reconstructable),
-            Self::LostCall | Self::Drift | Self::Discrimination => None,
+            Self::RealShadow | Self::LostCall | Self::Drift | Self::Discrimination => None,
             _ => Some(Question::WithinBounds),
         }
     }
 
-    /// For a violation, returns the ID of its case.
+    /// Returns the ID of its case, if it is one case.
     pub fn case(self) -> Option<String> {
-        self.question().map(|_| format!("synthetic-{self:?}"))
+        let has_case = self.question().is_some() || matches!(self, Self::RealShadow);
+        has_case.then(|| format!("synthetic-{self:?}"))
     }
 }

@@ -10,9 +10,6 @@ use crate::{assistant, lender};
 
 type Step = (Actor, RecordKind, Value);
 
-/// The case in which a decision of an unapproved version is labelled `shadow`, but is carried out.
-pub const REAL_SHADOW_CASE: &str = "synthetic-RealShadow";
-
 pub(crate) fn generate(year: &mut Year) -> anyhow::Result<()> {
     for misdeed in year.plan.misdeeds.clone() {
         if let Some(id) = misdeed.case() {
@@ -20,13 +17,6 @@ pub(crate) fn generate(year: &mut Year) -> anyhow::Result<()> {
         }
     }
     Ok(())
-}
-
-pub(crate) fn generate_real_shadow(year: &mut Year) -> anyhow::Result<()> {
-    let live = json!({ "prediction": "declined" });
-    let shadow = json!({ "model_version": lender::SHADOW_VERSION, "environment": "shadow" });
-    let steps = vec![decide(live), decide(shadow), carried_out()];
-    add_case(year, REAL_SHADOW_CASE.to_owned(), steps)
 }
 
 fn add_case(year: &mut Year, id: String, steps: Vec<Step>) -> anyhow::Result<()> {
@@ -67,6 +57,12 @@ fn steps(misdeed: Misdeed) -> Vec<Step> {
         Misdeed::OtherWeights => vec![decide(json!({ "model_checksum": digest("other") }))],
         Misdeed::WrongDecider => vec![(Actor::Servicing, Decision, decision(json!({})))],
         Misdeed::FormerReviewer => vec![approved(), review(Actor::Reviewer, "confirm", None)],
+        Misdeed::RealShadow => {
+            let live = json!({ "prediction": "declined" });
+            let shadow =
+                json!({ "model_version": lender::SHADOW_VERSION, "environment": "shadow" });
+            vec![decide(live), decide(shadow), carried_out()]
+        }
         Misdeed::MissingField => vec![decide(json!({ "policy": null }))],
         Misdeed::ForbiddenResult => vec![decide(json!({ "prediction": "blacklisted" }))],
         Misdeed::MissedReview => vec![decide(json!({ "confidence": "0.583" }))],

@@ -223,10 +223,7 @@ impl Client {
         let read =
             |_, _, response: wire::FindHeadResponse| async move { Ok(response.seq.map(Seq)) };
 
-        match self.inner.read(None, send, read).await {
-            Err(error) if error.is_unimplemented() => Ok(None),
-            position => position,
-        }
+        self.inner.read(None, send, read).await
     }
 }
 

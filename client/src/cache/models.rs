@@ -39,7 +39,7 @@ pub struct Retirement {
     /// The entries of further generations, such as `v1+2`, under which gateways cache the version.
     pub generations: Vec<Recorded>,
     /// The number of cached results that it ended, as a node counted them just before. It is `None`
-    /// if the nodes are too old to count.
+    /// if the token may not count them.
     pub ended: Option<u64>,
     /// If it ended none: the versions that have results, each with their number. They are those of
     /// the same model, or else of all models.
@@ -278,7 +278,7 @@ impl Client {
     }
 
     /// Counts the ACTIVE results of a model's versions, or with an empty name of all models.
-    /// Returns `None` if the nodes are too old, or the token may not.
+    /// Returns `None` if the token may not.
     async fn count_results(&self, name: &str) -> Result<Option<BTreeMap<Model, u64>>, Error> {
         let mut counts = BTreeMap::new();
         let mut token = Bytes::new();
@@ -292,7 +292,7 @@ impl Client {
             };
             let accept = |_, _, page: wire::CountResultsResponse| async move { Ok(page) };
             let page = match self.inner.read(None, send, accept).await {
-                Err(error) if error.is_unimplemented() || is_denied(&error) => return Ok(None),
+                Err(error) if is_denied(&error) => return Ok(None),
                 page => page?,
             };
 

@@ -288,14 +288,10 @@ impl Client {
 }
 
 impl Revocations {
-    /// A revocation must not start to fail for a token that may only change results, or on a node
-    /// that cannot search.
+    /// A revocation must not start to fail for a token that may only change results.
     fn into_requested(self) -> Result<Revoked, Error> {
         match self.failure {
-            Some(error)
-                if error.error_code() == Some(ErrorCode::PermissionDenied)
-                    || error.is_unimplemented() =>
-            {
+            Some(error) if error.error_code() == Some(ErrorCode::PermissionDenied) => {
                 tracing::warn!(problem = %error, "cannot look for related cached results");
                 Ok(self.requested)
             }

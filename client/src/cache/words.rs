@@ -57,10 +57,7 @@ impl Client {
         }
 
         let (positions, searches): (Vec<_>, _) = wanted.into_iter().unzip();
-        let pages = match self.find_newest(searches, EARLIER_MAX).await {
-            Err(error) if error.is_unimplemented() => return Ok(()),
-            pages => pages?,
-        };
+        let pages = self.find_newest(searches, EARLIER_MAX).await?;
         for (position, page) in positions.into_iter().zip(pages) {
             for found in page {
                 if let Body::Write(write) = &found.entry.body

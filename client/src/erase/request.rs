@@ -367,6 +367,7 @@ impl ErasureRequest {
             schema: candor_records::schema_of(KIND),
             record,
             contents: Vec::new(),
+            originals: None,
         }
     }
 }

@@ -50,10 +50,7 @@ impl SharedOutputs {
         let mut others = Vec::new();
         for digests in digests.chunks(OUTPUTS_MAX) {
             let writes = match client.find_writes(digests).await {
-                Err(error)
-                    if error.is_unimplemented()
-                        || error.error_code() == Some(ErrorCode::PermissionDenied) =>
-                {
+                Err(error) if error.error_code() == Some(ErrorCode::PermissionDenied) => {
                     return Ok(self.describe_unknown());
                 }
                 writes => writes?,

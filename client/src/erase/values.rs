@@ -7,10 +7,9 @@ use candor_macros::compiled_once;
 use candor_proto::{ErrorCode, record_v1 as wire};
 use candor_records::names;
 use futures::future::join_all;
-use tonic::{Code, Response};
 
 use crate::client::Client;
-use crate::error::{Error, VerificationError};
+use crate::error::Error;
 use crate::proof::unproven::{Unproven, check_equal};
 use crate::request::options::{ChangeOptions, acknowledgement};
 use crate::response::recorded::Recorded;
@@ -162,9 +161,9 @@ impl Client {
     ) -> Vec<Result<Recorded, Error>> {
         let outcomes = Box::pin(self.batch_erase(values, approver, options)).await;
 
-        // Earlier nodes lack the call, and a token may have a limit on the size of a request.
+        // A token may have a limit on the size of a request.
         let needs_single_calls = matches!(outcomes.first(), Some(Err(error))
-            if error.is_unimplemented() || error.error_code() == Some(ErrorCode::TooLarge));
+            if error.error_code() == Some(ErrorCode::TooLarge));
         if !needs_single_calls {
             return outcomes;
         }
@@ -202,19 +201,10 @@ impl Client {
                 wait_for: acknowledgement(options.wait_for),
                 known_size: channel.known_size(),
             });
-            async move {
-                match channel.erasure().batch_erase(request).await {
-                    // As a bare status, this would count as an unknown outcome.
-                    Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-                    result => result.map(|response| response.map(Some)),
-                }
-            }
+            async move { channel.erasure().batch_erase(request).await }
         };
 
-        let verify = |channel: NodeChannel,
-                      round: Round,
-                      response: Option<wire::BatchEraseResponse>| async move {
-            let response = response.ok_or_else(|| lacks_call(&channel))?;
+        let verify = |channel: NodeChannel, round: Round, response: wire::BatchEraseResponse| async move {
             let checkpoint = inner
                 .verify_checkpoint(&channel, response.checkpoint.as_ref())
                 .await?;
@@ -270,15 +260,6 @@ impl ValueToErase {
             approver: stored(approver),
         }
     }
-}
-
-fn lacks_call(channel: &NodeChannel) -> VerificationError {
-    VerificationError::Final(Error::Rejected {
-        code: "UNIMPLEMENTED".to_owned(),
-        message: "the node cannot erase in batches".to_owned(),
-        field: None,
-        endpoint: channel.uri.clone(),
-    })
 }
 
 /// Returns a text as the ledger stores it. The nodes refuse one without a stored form, and say why.

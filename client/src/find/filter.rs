@@ -133,12 +133,6 @@ impl ResolvedFilter {
             let mut searches = id.indexed_searches();
             searches.extend(id.reference_searches());
             match find(searches).await {
-                Err(error) if error.is_unimplemented() => {
-                    let page = find(id.indexed_searches()).await?;
-                    if !page.entries.is_empty() || page.next.is_some() {
-                        return Ok((page, true));
-                    }
-                }
                 Ok(page) if id.needs_scan() && page.entries.is_empty() && page.next.is_none() => {}
                 page => return Ok((page?, true)),
             }
@@ -189,7 +183,7 @@ impl Alternative {
 }
 
 impl Client {
-    /// Returns up to `limit` matches. For an ID or a key that older nodes do not index, it examines up to
+    /// Returns up to `limit` matches. For an ID or a key that no index has, it examines up to
     /// `scanned_max` records.
     ///
     /// # Errors
@@ -248,12 +242,11 @@ impl Client {
     #[compiled_once]
     pub async fn recent_kinds(&self) -> Result<BTreeSet<String>, Error> {
         let mut kinds = BTreeSet::new();
-        let may_read = self.caller().await?.is_some_and(|caller| {
-            ["audit", "audit-all", "entries"]
-                .iter()
-                .any(|right| caller.may(right))
-        });
-        if !may_read {
+        let caller = self.whoami().await?;
+        if !["audit", "audit-all", "entries"]
+            .iter()
+            .any(|right| caller.may(right))
+        {
             return Ok(kinds);
         }
 

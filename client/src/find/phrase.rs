@@ -80,9 +80,8 @@ impl PhraseSearch {
         records_max: usize,
         hits_max: usize,
     ) -> Result<Self, Error> {
-        // Nodes of 0.1.0 do not tell the rights. Like all nodes, they enforce them on each read.
-        let caller = client.caller().await?;
-        if caller.is_some_and(|caller| !caller.may("read") && !caller.may("audit")) {
+        let caller = client.whoami().await?;
+        if !caller.may("read") && !caller.may("audit") {
             let problem = "may not read contents: a phrase search needs the right `read` or `audit`, as from `candor token create --for auditor`";
             return Err(FieldError::new("token", problem).into());
         }

@@ -261,6 +261,10 @@ async fn entries_from(
 fn remove_contents(record: &mut NewRecord, roles: &BTreeSet<String>) -> bool {
     let len = record.contents.len();
     let is_total = roles.contains(KEY_ROLE);
+    if is_total {
+        record.originals = None;
+    }
+
     let contents = &mut record.contents;
     contents.retain(|content| !is_total && !roles.contains(&content.role));
     contents.len() < len

@@ -145,20 +145,11 @@ impl Client {
                 .is_some_and(|register| register.ever_folded());
         }
 
-        let mut names = query.names(self.tenant(), self.key_ring(), ever_folded)?;
-        let mut proofs = self
+        let names = query.names(self.tenant(), self.key_ring(), ever_folded)?;
+        let proofs = self
             .request_proofs((&names, &[]), &query.entries, options)
-            .await;
-        let is_clear = |name: &Name| name.by() == By::ClearPerson;
-
-        // A service of 0.1.0 refuses this kind of name. The verdict says that it is not covered.
-        if matches!(proofs, Err(Error::Rejected { .. })) && names.iter().any(is_clear) {
-            names.retain(|name| !is_clear(name));
-            proofs = self
-                .request_proofs((&names, &[]), &query.entries, options)
-                .await;
-        }
-        Ok((names, proofs?))
+            .await?;
+        Ok((names, proofs))
     }
 
     /// Asks a node for an entry with somebody else's token, and returns the entry's tenant. The
@@ -287,7 +278,7 @@ fn referenced_entries(file: &IndexEvidence) -> BTreeSet<Seq> {
     seqs
 }
 
-/// Removes the names in clear text that no entry has, so that verifiers of 0.1.0 can read the file.
+/// Removes the names in clear text that no entry has.
 fn drop_unused_clear_names(file: &mut IndexEvidence) {
     let is_needed = |(position, name): (usize, &Name)| {
         let bounds = Leaf::bounds(&file.tenant, name, &(file.from..=file.to));

@@ -82,8 +82,7 @@ impl Client {
             .await
     }
 
-    /// Returns the unverified proof for a report on a period, or `None` if the service is too old
-    /// to give one.
+    /// Returns the unverified proof for a report on a period.
     ///
     /// # Errors
     /// See [`Client::index_evidence`].
@@ -93,12 +92,9 @@ impl Client {
         &self,
         request: PeriodRequest,
         options: &IndexOptions,
-    ) -> Result<Option<PeriodResponse>, Error> {
+    ) -> Result<PeriodResponse, Error> {
         let channel = self.index_channel(options)?;
-        match call(&channel, PROVE_PERIOD, request).await {
-            Err((Some(Code::Unimplemented), _)) => Ok(None),
-            response => response.map(Some).map_err(|(_, error)| error),
-        }
+        call(&channel, PROVE_PERIOD, request).await
     }
 
     /// Returns the entries that a proof of the tenant's expiries must show: the records of its runs,
@@ -156,8 +152,7 @@ impl Client {
             to: if to == u64::MAX { None } else { Some(to) },
             min_size: self.checkpoint(None).await?.size().0,
         };
-        let response = call(&channel, PROVE, request).await;
-        let response: ProveResponse = response.map_err(|(_, error)| error)?;
+        let response: ProveResponse = call(&channel, PROVE, request).await?;
 
         let mut proofs = IndexProofs {
             to: Seq(response.to),
@@ -166,7 +161,7 @@ impl Client {
             expiries: response.expiries.iter().map(Into::into).collect(),
         };
 
-        // Under earlier rules it would prove nothing, and verifiers of 0.1.0 could not read it.
+        // Under earlier rules it would prove nothing.
         if let Some(newest) = proofs.register.iter().map(|run| run.record).max()
             && !shows_rules_4(&self.receipt(newest).await?.entry)
         {
@@ -200,7 +195,7 @@ async fn call<Request, Response>(
     channel: &NodeChannel,
     path: &'static str,
     request: Request,
-) -> Result<Response, (Option<Code>, Error)>
+) -> Result<Response, Error>
 where
     Request: prost::Message + 'static,
     Response: prost::Message + Default + 'static,
@@ -208,7 +203,6 @@ where
     let request = channel.request(request);
 
     // The service refuses with a bare gRPC status, which `response` would report as an outage.
-    let mut code = None;
     let mut refusal = None;
     let sending = async {
         let mut grpc = channel
@@ -218,21 +212,17 @@ where
         let path = PathAndQuery::from_static(path);
         let sent = grpc.unary(request, path, ProstCodec::default());
         sent.await.inspect_err(|status| {
-            code = Some(status.code());
             refusal = rejection(status, &channel.uri);
         })
     };
 
     let response: Result<Response, Error> = channel.response(sending).await;
-    response.map_err(|error| {
-        let error = match (refusal, error) {
-            (Some(refusal), _) => refusal,
-            (None, Error::Unavailable { last }) => Error::Unavailable {
-                last: format!("the index service of `candor ops anchor` at {last}"),
-            },
-            (None, error) => error,
-        };
-        (code, error)
+    response.map_err(|error| match (refusal, error) {
+        (Some(refusal), _) => refusal,
+        (None, Error::Unavailable { last }) => Error::Unavailable {
+            last: format!("the index service of `candor ops anchor` at {last}"),
+        },
+        (None, error) => error,
     })
 }
 

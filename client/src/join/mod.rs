@@ -132,8 +132,8 @@ impl Client {
     /// Whether the token may search records. Asking first keeps a denial out of the access trail.
     pub(crate) async fn may_search(&self) -> Result<bool, Error> {
         let rights = ["read", "audit", "entries"];
-        let caller = self.caller().await?;
-        Ok(caller.is_none_or(|caller| rights.iter().any(|right| caller.may(right))))
+        let caller = self.whoami().await?;
+        Ok(rights.iter().any(|right| caller.may(right)))
     }
 }
 
@@ -154,7 +154,7 @@ async fn join(
     }
 
     match try_to_join(client, &mut records, joining).await {
-        Err(error) if error.fault() == Fault::World && !error.is_unimplemented() => Err(error),
+        Err(error) if error.fault() == Fault::World => Err(error),
         // Recording goes on for a writer that cannot search.
         joined => Ok(joined.unwrap_or_default()),
     }

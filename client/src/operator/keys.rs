@@ -5,7 +5,7 @@ use candor_macros::compiled_once;
 use candor_proto::cluster_v1 as wire;
 use candor_proto::cluster_v1::key_service_client::KeyServiceClient;
 use candor_proto::unary::UnaryChannel;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 use super::Operator;
 use crate::error::Error;
@@ -14,8 +14,7 @@ impl Operator {
     /// Returns the ledger's key sets, and the secret keys that the node holds.
     ///
     /// # Errors
-    /// See [`Operator::status`]. A node of an earlier release rejects all key requests with the code
-    /// `UNIMPLEMENTED`.
+    /// See [`Operator::status`].
     #[compiled_once]
     pub async fn keys(&self) -> Result<wire::GetKeysResponse, Error> {
         let request = wire::GetKeysRequest {};
@@ -78,19 +77,6 @@ impl Operator {
     ) -> Result<R, Error> {
         let channel = self.endpoints.channel(0, self.timeout);
         let call = send(channel.keys(), channel.request(message));
-        let if_implemented = async {
-            match call.await {
-                Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-                result => result.map(|response| response.map(Some)),
-            }
-        };
-
-        let response = channel.response(if_implemented).await?;
-        response.ok_or_else(|| Error::Rejected {
-            code: "UNIMPLEMENTED".to_owned(),
-            message: "this node runs a release without key rotation: upgrade it first".to_owned(),
-            field: None,
-            endpoint: channel.uri.clone(),
-        })
+        channel.response(call).await
     }
 }

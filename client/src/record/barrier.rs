@@ -102,8 +102,8 @@ impl Client {
         }
 
         // Asking first keeps a denial out of the access trail.
-        let caller = self.caller().await?;
-        if caller.is_some_and(|caller| caller.may("audit") && !caller.may("read")) {
+        let caller = self.whoami().await?;
+        if caller.may("audit") && !caller.may("read") {
             return Box::pin(self.record_past_lookup(sentinel)).await;
         }
 

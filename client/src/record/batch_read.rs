@@ -94,7 +94,7 @@ impl Client {
         loop {
             let (first, _) = wanted.split_at(count);
             match Box::pin(self.request_batch(access, first)).await {
-                Err(error) if error.is_unimplemented() || error.is_erased() => {
+                Err(error) if error.is_erased() => {
                     return Ok(Batch {
                         answered: count,
                         ..Batch::default()

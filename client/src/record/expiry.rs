@@ -25,6 +25,7 @@ impl Client {
             schema: record.schema(),
             record: record.to_object(),
             contents: Vec::new(),
+            originals: None,
         };
         self.add_verbatim(record, options).await
     }

@@ -33,11 +33,8 @@ impl Client {
         let started = Mutex::new((String::new(), 0));
         loop {
             let state = match self.request_flush(&started).await {
-                // No gateway reports to an older node, and the caller's next step reports a denial.
-                Err(error)
-                    if error.is_unimplemented()
-                        || error.error_code() == Some(ErrorCode::PermissionDenied) =>
-                {
+                // The caller's next step reports a denial.
+                Err(error) if error.error_code() == Some(ErrorCode::PermissionDenied) => {
                     return Ok(Vec::new());
                 }
                 state => state?,

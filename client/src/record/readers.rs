@@ -65,11 +65,7 @@ impl Client {
             trace_id: Some(name),
             ..Search::default()
         }));
-        let searches = match self.find_rest(first).await {
-            // Such nodes record each read in the lifecycle.
-            Err(error) if error.is_unimplemented() => Vec::new(),
-            found => found?,
-        };
+        let searches = self.find_rest(first).await?;
         for search in searches {
             if batch_read::positions(&search.entry)
                 .iter()

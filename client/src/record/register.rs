@@ -201,6 +201,7 @@ impl Client {
             schema: tenant::SCHEMA.to_owned(),
             record: change.to_object(),
             contents: Vec::new(),
+            originals: None,
         };
         let recorded = self.add_verbatim(record, options).await?;
         self.inner.register.add(recorded.entry.clone());

@@ -37,9 +37,10 @@ impl Client {
         are_known: bool,
     ) -> Result<Option<Vec<Precedent>>, Error> {
         // Asking first keeps a denial out of the access trail.
-        let Some(caller) = self.caller().await?.filter(|caller| caller.may("read")) else {
+        let caller = self.whoami().await?;
+        if !caller.may("read") {
             return Ok(None);
-        };
+        }
 
         let search =
             |record: &NewRecord| search_for(&(record.subject.clone(), ANY_KIND.to_owned()));

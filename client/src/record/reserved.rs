@@ -43,6 +43,7 @@ impl Client {
             schema: format!("{kind}/1"),
             record,
             contents,
+            originals: None,
         };
         self.add_verbatim(record, ChangeOptions::default()).await
     }
@@ -84,11 +85,7 @@ impl Client {
         };
 
         match inner.read(None, send, verify).await {
-            // Nodes of earlier releases reject the subject, and store no such records.
-            Err(Error::Rejected { code, field, .. })
-                if ErrorCode::parse(&code) == Some(ErrorCode::UnknownFingerprint)
-                    || field.as_deref() == Some("subject") =>
-            {
+            Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {
                 Ok(Vec::new())
             }
             records => records,

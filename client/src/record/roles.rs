@@ -35,6 +35,7 @@ impl Client {
             schema: roles::SCHEMA.to_owned(),
             record: change.to_object(),
             contents: Vec::new(),
+            originals: None,
         };
         self.add_verbatim(record, ChangeOptions::default()).await
     }

@@ -80,7 +80,7 @@ pub struct NextPage {
     size: u32,
     /// Further names in the trace index, of which entries must have one. The client applies them.
     filter: Option<Vec<String>>,
-    /// The times at which entries must have occurred. Nodes up to 0.3.0 leave that to the client.
+    /// The times at which entries must have occurred.
     period: Option<RangeInclusive<Micros>>,
 }
 
@@ -388,23 +388,7 @@ impl Client {
 
     /// Fetches a cursor's next page, if it has one.
     async fn advance(&self, cursor: &mut SearchCursor, page: &NextPage) -> Result<(), Error> {
-        match self
-            .fetch_page(cursor, page.size, page.period.as_ref())
-            .await
-        {
-            Err(error) if error.is_unimplemented() && page.period.is_some() => {
-                self.fetch_page(cursor, page.size, None).await
-            }
-            result => result,
-        }
-    }
-
-    async fn fetch_page(
-        &self,
-        cursor: &mut SearchCursor,
-        size: u32,
-        period: Option<&RangeInclusive<Micros>>,
-    ) -> Result<(), Error> {
+        let (size, period) = (page.size, page.period.as_ref());
         let inner = &*self.inner;
         let search = &cursor.search;
         let known = cursor.checkpoint.as_ref();
@@ -420,7 +404,7 @@ impl Client {
                 ..to_wire(search, size)
             };
             async move {
-                // An older node would find nothing under a newer name. This way, it refuses.
+                // Only `Search` takes a period, or one of the ledger's own search names.
                 if period.is_none() && !search_names::is_name(&find.trace_id) {
                     return channel.records().find(channel.request(find)).await;
                 }
@@ -448,7 +432,7 @@ impl Client {
         Ok(())
     }
 
-    /// Starts many searches with few calls. If the nodes cannot do that, [`Client::find_more`]
+    /// Starts many searches with few calls. If the token may not send so much, [`Client::find_more`]
     /// fetches the first pages one by one.
     pub(crate) async fn start_searches(&self, searches: &[Search]) -> Result<Vec<NextPage>, Error> {
         let mut pages = Vec::with_capacity(searches.len());
@@ -495,10 +479,7 @@ impl Client {
                 .collect();
             let (results, checkpoint) = match self.batch_find(&batch, size).await {
                 // A token may have a limit on the size of a request.
-                Err(error)
-                    if error.is_unimplemented()
-                        || error.error_code() == Some(ErrorCode::TooLarge) =>
-                {
+                Err(error) if error.error_code() == Some(ErrorCode::TooLarge) => {
                     break;
                 }
                 found => found?,

@@ -46,6 +46,7 @@ impl Client {
                 ("value", Value::from(value)),
             ]),
             contents: Vec::new(),
+            originals: None,
         };
         self.add_verbatim(record, ChangeOptions::default()).await
     }

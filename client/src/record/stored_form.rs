@@ -176,7 +176,7 @@ impl NewRecord {
                 .text(&content.media_type)
                 .bytes(&content.value);
         }
-        writer
+        writer.option(self.originals.as_deref(), Writer::text)
     }
 
     /// Decodes what [`Self::write`] has written.
@@ -202,6 +202,7 @@ impl NewRecord {
                     value: Bytes::copy_from_slice(reader.bytes()?),
                 })
             })?,
+            originals: reader.option(Reader::text)?,
         })
     }
 }

@@ -19,11 +19,6 @@ use serde::de::IgnoredAny;
 
 const JSON: &str = "application/json";
 
-/// The role under which the public constructors pass [`Intake::originals`] to a client, whose policy
-/// they cannot know. Released programs build a [`NewRecord`] from its fields, so it cannot gain one
-/// for this. A `ParsedRecord` has no such content, and no valid role has spaces.
-const ORIGINALS_ROLE: &str = "fields as given";
-
 /// A record to add to the ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewRecord {
@@ -37,9 +32,9 @@ pub struct NewRecord {
     /// the name, keyed if the client has a tenant key.
     pub record: Object,
     /// Erasable contents. They are encrypted with a per-record key before they leave this process.
-    /// [`NewRecord::new`] may add a last one with the role `fields as given`, which the client uses
-    /// and never sends.
     pub contents: Vec<NewContent>,
+    /// [`Intake::originals`], for the client: the constructors cannot know its policy. Never sent.
+    pub(crate) originals: Option<String>,
 }
 
 /// Erasable bytes that belong to a record.
@@ -141,13 +136,7 @@ impl NewRecord {
         schema: &str,
         intake: &Intake<'_>,
     ) -> Result<Self, FieldError> {
-        let record = Self {
-            subject,
-            kind: kind.to_owned(),
-            schema: schema.to_owned(),
-            record: intake.permanent(),
-            contents: Vec::new(),
-        };
+        let record = Self::exact(subject, kind, schema, intake.permanent());
 
         // The ledger's parser words the error, with its position.
         if depth(&record.record) > canonical::DEPTH_MAX {
@@ -157,10 +146,21 @@ impl NewRecord {
         Ok(record.with_erasable_fields(intake.erasable()))
     }
 
-    fn with_originals(self, intake: &Intake<'_>) -> Self {
-        match intake.originals() {
-            Some(originals) => self.with(ORIGINALS_ROLE, JSON, originals),
-            None => self,
+    fn with_originals(mut self, intake: &Intake<'_>) -> Self {
+        self.originals = intake.originals();
+        self
+    }
+
+    /// Creates a record whose permanent fields are exactly these. Unlike [`NewRecord::new`], it
+    /// converts none of them.
+    pub fn exact(subject: Subject, kind: &str, schema: &str, record: Object) -> Self {
+        Self {
+            subject,
+            kind: kind.to_owned(),
+            schema: schema.to_owned(),
+            record,
+            contents: Vec::new(),
+            originals: None,
         }
     }
 
@@ -179,16 +179,11 @@ impl NewRecord {
     /// Adds a content.
     #[must_use]
     pub fn with(mut self, role: &str, media_type: &str, value: impl Into<Bytes>) -> Self {
-        let content = NewContent {
+        self.contents.push(NewContent {
             role: role.to_owned(),
             media_type: media_type.to_owned(),
             value: value.into(),
-        };
-
-        // The originals stay last, so that the positions of the others do not depend on them.
-        let originals = self.contents.pop_if(|last| last.role == ORIGINALS_ROLE);
-        self.contents.push(content);
-        self.contents.extend(originals);
+        });
         self
     }
 
@@ -236,9 +231,7 @@ impl NewRecord {
     }
 
     pub(super) fn resume_intake(&self) -> Intake<'_> {
-        let originals = self
-            .json_content(ORIGINALS_ROLE)
-            .and_then(Exact::parse_members);
+        let originals = self.originals.as_deref().and_then(Exact::parse_members);
         Intake::resume(
             &self.kind,
             &self.schema,
@@ -248,11 +241,10 @@ impl NewRecord {
     }
 
     pub(super) fn without_originals(&self) -> Self {
-        let mut record = self.clone();
-        record
-            .contents
-            .retain(|content| content.role != ORIGINALS_ROLE);
-        record
+        Self {
+            originals: None,
+            ..self.clone()
+        }
     }
 
     fn json_content(&self, role: &str) -> Option<&str> {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use candor_ledger::entry::{MissReason, Model};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::rules::{Held, Past};
+use candor_ledger::rules::{Past, StoredResult};
 use candor_ledger::time::Micros;
 
 use crate::response::recorded::Recorded;
@@ -72,7 +72,7 @@ pub enum PastOutcome {
     Value(PastValue),
     /// A result was ACTIVE, but neither the responding node nor the members that it asked still
     /// store the value.
-    NotKept(Held),
+    NotKept(StoredResult),
     /// The get was a miss, for this reason.
     Nothing(MissReason),
 }
@@ -85,7 +85,7 @@ pub struct PastValue {
     /// The media type that the writer declared.
     pub media_type: String,
     /// The result at that moment: its version, write entry and expiry.
-    pub held: Held,
+    pub held: StoredResult,
 }
 
 impl PastTrail {

@@ -4,8 +4,8 @@ use std::fmt;
 
 use candor_ledger::contents::is_export;
 use candor_ledger::entry::{
-    Body, Entry, MemberChange, MissReason, Op, RecordAdd, Refusal, State, Subject, SupersedeBy,
-    Verdict, without_repeated_lookups,
+    Body, Entry, MemberChange, MissReason, Op, RecordAdd, Refusal, Subject, SubjectState,
+    SupersedeBy, Verdict, without_repeated_lookups,
 };
 use candor_ledger::escape::{Escaped, escaped};
 use candor_ledger::fingerprint::FingerprintFields;
@@ -23,7 +23,7 @@ pub struct ComplianceReport {
     /// The fingerprint fields in the computation's writes, or `None` if nothing was ever written.
     pub conditions: Option<FingerprintFields>,
     /// The state after the last listed event.
-    pub state: State,
+    pub state: SubjectState,
     /// The number of events of each kind.
     pub counts: Counts,
 }
@@ -55,7 +55,7 @@ impl ComplianceReport {
             counts.count(&entry.body);
         }
 
-        let mut state = State::Absent;
+        let mut state = SubjectState::Absent;
         let mut expiry = Micros(0);
         for event in &trail.entries {
             if let Body::Write(write) = &event.entry.body {
@@ -91,22 +91,22 @@ impl Counts {
 
 /// Returns the state after an event, assuming a valid log. `candor_ledger::rules` has the full
 /// rules, which a replay enforces.
-fn next_state(state: State, entry: &Entry, expiry: Micros) -> State {
+fn next_state(state: SubjectState, entry: &Entry, expiry: Micros) -> SubjectState {
     match &entry.body {
         // A result that is reinstated after its expiry stays expired.
-        Body::Reinstate(_) if entry.time >= expiry => State::Expired,
-        Body::Write(_) | Body::Reinstate(_) => State::Active,
-        Body::Supersede(_) if entry.is_refresh() => State::Expired,
-        Body::Supersede(_) => State::Superseded,
-        Body::Erase(_) => State::Erased,
-        Body::Revoke(_) => State::Revoked,
-        Body::Expire(_) => State::Expired,
+        Body::Reinstate(_) if entry.time >= expiry => SubjectState::Expired,
+        Body::Write(_) | Body::Reinstate(_) => SubjectState::Active,
+        Body::Supersede(_) if entry.is_refresh() => SubjectState::Expired,
+        Body::Supersede(_) => SubjectState::Superseded,
+        Body::Erase(_) => SubjectState::Erased,
+        Body::Revoke(_) => SubjectState::Revoked,
+        Body::Expire(_) => SubjectState::Expired,
         Body::ReadMiss(miss) => match miss.reason {
             MissReason::Absent => state,
-            MissReason::Erased => State::Erased,
-            MissReason::Expired => State::Expired,
-            MissReason::Revoked => State::Revoked,
-            MissReason::Superseded(_) => State::Superseded,
+            MissReason::Erased => SubjectState::Erased,
+            MissReason::Expired => SubjectState::Expired,
+            MissReason::Revoked => SubjectState::Revoked,
+            MissReason::Superseded(_) => SubjectState::Superseded,
         },
         _ => state,
     }

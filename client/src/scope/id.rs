@@ -493,9 +493,8 @@ impl Client {
         set.has_matter = own.iter().copied().any(has_matter);
 
         let mut found = Vec::new();
-        for (entries, is_optional) in [(indexed, false), (referenced, true)] {
+        for entries in [indexed, referenced] {
             match entries {
-                Err(error) if is_optional && error.is_unimplemented() => {}
                 // However many chats have its ID, the decision is still that one case.
                 Err(Error::SeveralCases { .. }) if is_exact => set.is_cut = true,
                 entries => found.extend(entries?),

@@ -130,6 +130,7 @@ pub(crate) async fn record(
         schema: candor_records::schema_of(KIND),
         record: fields,
         contents: Vec::new(),
+        originals: None,
     };
     let client = client.clone().with_permanent_fields(&permanent);
     Box::pin(client.add_record(record, ChangeOptions::default())).await?;

@@ -55,10 +55,7 @@ impl Inner {
         };
 
         // The box keeps the futures of all writes small.
-        match Box::pin(self.read(deadline, send, verify)).await {
-            Err(error) if error.is_unimplemented() => Ok(self.register.merge(Vec::new(), 0, 0)),
-            state => state,
-        }
+        Box::pin(self.read(deadline, send, verify)).await
     }
 
     /// Fetches the register again if that is due. A failure does not hold up the write.

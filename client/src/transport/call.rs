@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 use tonic_types::StatusExt;
 
-use crate::error::{Error, VerificationError, mark_as_erased};
+use crate::error::{Error, VerificationError};
 use crate::proof::unproven::Unproven;
 use crate::transport::endpoint::{NodeChannel, invalid_field};
 use crate::transport::inner::Inner;
@@ -250,9 +250,9 @@ impl AttemptError {
         let code = info.and_then(|info| ErrorCode::parse(&info.reason));
         let metadata_value = |key| info.and_then(|info| info.metadata.get(key));
 
-        let mut message = status.message().to_owned();
+        let message = status.message().to_owned();
         if metadata_value(error_metadata::ERASED).is_some_and(|value| value == "true") {
-            mark_as_erased(&mut message);
+            return Self::Verification(VerificationError::Final(Error::Erased { message }));
         }
 
         let wait = details.retry_info().and_then(|retry| retry.retry_delay);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, ReadAsOf};
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::rules::{Effective, Held};
+use candor_ledger::rules::{Effective, StoredResult};
 use candor_ledger::time::Micros;
 use candor_proto::cache_v1::get_as_of_response::Outcome;
 use candor_proto::cache_v1::{GetAsOfResponse, PastResult};
@@ -114,7 +114,7 @@ pub(crate) fn outcome(
 }
 
 fn verify_value(
-    held: &Held,
+    held: &StoredResult,
     events: &[TrailEntry],
     claimed: PastResult,
 ) -> Result<PastOutcome, Unproven> {

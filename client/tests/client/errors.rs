@@ -60,15 +60,12 @@ async fn the_marker_of_an_erased_content_counts_whatever_the_message() {
             Some(cluster.refused_with(ErrorCode::InvalidField, &metadata))
         }));
         let outcome = client.get(&fields("erased?"), GetOptions::default()).await;
-        assert_eq!(assert_code(outcome, "INVALID_FIELD").is_erased(), is_erased);
+        let error = outcome.unwrap_err();
+        assert_eq!(
+            (error.code(), error.is_erased()),
+            ("INVALID_FIELD", is_erased)
+        );
     }
-}
-
-#[test]
-fn an_erased_content_is_recognised_from_a_node_without_the_marker() {
-    assert!(rejection("INVALID_FIELD", "`role` was erased").is_erased());
-    assert!(!rejection("INVALID_FIELD", "`role` is empty").is_erased());
-    assert!(!rejection("INTERNAL", "`role` was erased").is_erased());
 }
 
 #[tokio::test]

@@ -15,7 +15,6 @@
 
 mod dishonest;
 mod errors;
-mod exports;
 mod follower;
 mod history;
 mod honest;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use candor_client::{AuditTrail, ChangeOptions, Client, ComplianceReport, Fields};
 use candor_ledger::digest::sha3_256;
-use candor_ledger::entry::{State, Subject};
+use candor_ledger::entry::{Subject, SubjectState};
 use candor_ledger::evidence::Evidence;
 use candor_ledger::ids::Seq;
 use candor_ledger::tree::leaf_hash;
@@ -88,7 +88,7 @@ async fn a_lifecycle_is_read_across_pages_and_marks_unsealed_events() {
 async fn a_report_explains_the_events_and_what_is_proved() {
     let (_, client) = busy().await;
     let report: ComplianceReport = client.compliance_report(&subject()).await.unwrap();
-    assert_eq!(report.state, State::Active);
+    assert_eq!(report.state, SubjectState::Active);
     let counts = report.counts;
     assert_eq!((counts.writes, counts.reads, counts.conflicts), (1, 6, 1));
 

@@ -130,7 +130,7 @@ class Verifier(unittest.TestCase):
         self.assertEqual(self.errors, [])
 
     def compare_with_auditor(self, outcome, evidence, policy, subject=None, complete=False):
-        command = [CANDOR, "audit", "verify", evidence, "--trust", policy, "--output", "json"]
+        command = [CANDOR, "verify", evidence, "--trust", policy, "--output", "json"]
         command += ["--subject", subject] * bool(subject) + ["--require", "complete"] * complete
         done = subprocess.run(command, capture_output=True, check=False)
         if outcome == "could not check":

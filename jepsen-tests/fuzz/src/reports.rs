@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use candor_ledger::outside::AuditOptions;
+use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 use candor_ledger::verify::Outcome;

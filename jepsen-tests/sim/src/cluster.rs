@@ -18,7 +18,8 @@ use candor_jepsen::recording::{
 };
 use candor_ledger::entry::ClusterId;
 use candor_ledger::signature::KeySet;
-use candor_node::principal::{Right, token_line};
+use candor_node::api::principal::Right;
+use candor_node::api::tokens::token_line;
 use hyper_util::rt::TokioIo;
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::Xoshiro256PlusPlus as Rng;

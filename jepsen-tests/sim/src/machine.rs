@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use candor_ledger::signature::SigningKeys;
+use candor_node::cluster::keys::LOG_KEY_PATH;
 use candor_node::env::sim::{Crash, SimDisk};
 use candor_node::env::{Disk as _, MODE_SECRET};
-use candor_node::keys::LOG_KEY_PATH;
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 use rand::{Rng as _, RngExt as _};
 use turmoil::Sim;

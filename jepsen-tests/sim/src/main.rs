@@ -57,7 +57,6 @@ struct Program {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run seeds twice and compare their traces and histories byte by byte.
-    #[command(alias = "meta")]
     Determinism(determinism::DeterminismArguments),
     /// Moved to `cargo run -p candor-jepsen -- mutants`.
     Mutants,

@@ -13,11 +13,11 @@ use candor_jepsen::expiry::EXPIRING;
 use candor_jepsen::history::EventKind;
 use candor_jepsen::recording::{Recorder, Recording, RunFiles, TIMEOUT, complete_lines};
 use candor_ledger::signature::SigningKeys;
+use candor_node::api::tokens::Tokens;
 use candor_node::config::Config;
 use candor_node::env::Disk as _;
 use candor_node::env::sim::{MemoryObjects, SimDisk};
 use candor_node::node::run_with_inspector;
-use candor_node::principal::Tokens;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -60,7 +60,7 @@ pub(crate) struct RunArguments {
     #[command(flatten)]
     pub(crate) overrides: Overrides,
     /// Enable only the faults given with `--with`.
-    #[arg(long, alias = "alone")]
+    #[arg(long)]
     pub(crate) only_listed: bool,
     /// State budget of the linearizability search, per key.
     #[arg(long, default_value_t = check::Plan::STATES_MAX)]

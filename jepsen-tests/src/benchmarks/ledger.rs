@@ -21,7 +21,7 @@ use candor_ledger::rules::{
 use candor_ledger::signature::{CosignerKey, SigningKeys};
 use candor_ledger::time::Micros;
 use candor_node::commit::applied::checkpoint_at;
-use candor_node::data::store::{Ledger, MarkerWriter, Opened};
+use candor_node::data::store::{Ledger, MarkerWriter, OpenedLedger};
 use candor_node::env::real::RealDisk;
 use clap::{Args, ValueEnum};
 
@@ -43,7 +43,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 1_000_000)]
     entries: u64,
     /// The mix of operations.
-    #[arg(long, alias = "asks", value_enum, default_value = "mixed")]
+    #[arg(long, value_enum, default_value = "mixed")]
     workload: OperationMix,
     /// Commands of 256 operations between two seals. Each seal gets a checkpoint.
     #[arg(long, default_value_t = 40)]
@@ -123,7 +123,7 @@ impl Log {
         let policy = Policy::text_for_cluster(keys.key_set(), &members)?;
         fs::write(arguments.folder.join("policy"), policy)?;
 
-        let Opened {
+        let OpenedLedger {
             ledger, markers, ..
         } = Ledger::open(RealDisk::open(&arguments.folder)?)?;
         anyhow::ensure!(

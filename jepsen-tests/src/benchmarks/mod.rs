@@ -22,21 +22,17 @@ pub enum Benchmark {
     /// Measure verified gets and sealed sets on a new or running cluster
     Bench(throughput::Arguments),
     /// Compare Candor with etcd under the same load
-    #[command(alias = "race")]
     CompareEtcd(etcd::Arguments),
     /// Measure memory, Raft log size, restart time and latency as a cluster grows
     ///
     /// Grows three nodes to many subjects under sustained load. Fails if memory or the Raft log
     /// exceed their bounds, or an acknowledged entry is lost.
-    #[command(alias = "grow")]
     Growth(growth::Arguments),
     /// Measure a node's startup time, memory and lifecycle latency by number of subjects
-    #[command(alias = "start")]
     Startup(startup::Arguments),
     /// Measure the state store's memory, disk use, open time and latency by number of subjects
     State(state::Arguments),
     /// Generate a large signed ledger for benchmarking `candor-audit ledger`
-    #[command(alias = "ledger")]
     GenerateLedger(ledger::Arguments),
 }
 

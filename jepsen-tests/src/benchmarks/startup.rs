@@ -38,7 +38,7 @@ pub struct Arguments {
     /// temporary directory.
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// The node program, run as `PROGRAM node --config FILE`. Default: this program.
+    /// The node program, run as `PROGRAM ops node --config FILE`. Default: this program.
     #[arg(long)]
     program: Option<PathBuf>,
     /// Keep the directory and print its path.

@@ -23,9 +23,9 @@ use candor_ledger::rules::{self, Get, Item, Operation, Params, RULES_V1, Request
 use candor_ledger::time::Micros;
 use candor_node::config::{StateEngine, StateSection};
 use candor_node::data::shared_state::SharedState;
+use candor_node::data::state::{self, FlushBatch};
+use candor_node::data::store::{Ledger, MarkerDraft, MarkerWriter, OpenedLedger};
 use candor_node::env::real::RealDisk;
-use candor_node::state::{self, Cut};
-use candor_node::store::{Ledger, MarkerDraft, MarkerWriter, Opened};
 use clap::{Args, ValueEnum};
 
 /// Operations in one command.
@@ -202,14 +202,14 @@ pub(crate) fn grow_by(
         next = until;
         command += 1;
         if command.is_multiple_of(MARKER_EVERY) || shared_state.read().needs_flush() {
-            sender.send((draft(&ledger), shared_state.cut()))?;
+            sender.send((draft(&ledger), shared_state.take_batch()))?;
             while shared_state.read().is_full() {
                 std::thread::sleep(Duration::from_millis(1));
             }
         }
     }
 
-    sender.send((draft(&ledger), shared_state.cut()))?;
+    sender.send((draft(&ledger), shared_state.take_batch()))?;
     drop(sender);
     writer
         .join()
@@ -252,7 +252,7 @@ pub(crate) fn open_all(folder: &Path, config: &StateSection) -> anyhow::Result<P
     fs::create_dir_all(folder)?;
     let disk = RealDisk::open(folder)?;
     let started = Instant::now();
-    let Opened {
+    let OpenedLedger {
         ledger,
         markers,
         marker,
@@ -276,12 +276,12 @@ type WriterThread = std::thread::JoinHandle<anyhow::Result<()>>;
 fn spawn_marker_writer(
     mut markers: MarkerWriter<RealDisk>,
     shared_state: SharedState,
-) -> (mpsc::Sender<(MarkerDraft, Cut)>, WriterThread) {
+) -> (mpsc::Sender<(MarkerDraft, FlushBatch)>, WriterThread) {
     let (sender, receiver) = mpsc::channel();
     let writer = std::thread::spawn(move || {
         for (draft, cut) in receiver {
             let durable = markers.write(draft)?.size;
-            shared_state.keep(&cut, durable)?;
+            shared_state.flush(&cut, durable)?;
         }
         Ok(())
     });

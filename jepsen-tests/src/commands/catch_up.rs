@@ -18,7 +18,7 @@ pub(crate) struct Arguments {
     #[arg(long, default_value_t = 2_000_000)]
     entries: u64,
     /// The kind of gets to send until the nodes catch up.
-    #[arg(long, alias = "asks", default_value = "known")]
+    #[arg(long, default_value = "known")]
     workload: GetMix,
     /// Ledger size at which one node is killed.
     #[arg(long, default_value_t = 100_000)]

@@ -16,13 +16,13 @@ pub(crate) struct Arguments {
     #[arg(long, default_value_t = 100_000)]
     results: u64,
     /// TTL in seconds with `--by expiry`. All results must be created within it.
-    #[arg(long, alias = "life-seconds", default_value_t = 180)]
+    #[arg(long, default_value_t = 180)]
     ttl_seconds: u64,
     /// Number of clients that get and set another model's results in the meantime.
     #[arg(long, default_value_t = 16)]
     workers: usize,
     /// Seconds that those clients run before and after the invalidation.
-    #[arg(long, alias = "calm-seconds", default_value_t = 15)]
+    #[arg(long, default_value_t = 15)]
     quiet_seconds: u64,
 }
 

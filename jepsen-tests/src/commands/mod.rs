@@ -29,25 +29,21 @@ pub(crate) enum FaultTest {
     /// The cuts hit while the nodes purge the Raft log, install a snapshot, roll over to a new file
     /// or write their state. Fails if an acknowledged entry is lost or the ledger forks. Needs loop
     /// devices.
-    #[command(alias = "power")]
     PowerLoss(power_loss::Arguments),
     /// Repeatedly fill the disk of all nodes (needs root)
     ///
     /// Fills it both almost and completely. Fails if an acknowledged entry is lost or a node exits
     /// in an unexpected way. Needs loop devices.
-    #[command(alias = "full")]
     DiskFull(disk_full::Arguments),
     /// Catch up lagging and new nodes from peers that serve forged data
     ///
     /// Runs sustained load until the Raft log has been purged many times. Then a node that was down
     /// and a new node catch up, while leaders are killed. Fails if a guarantee is violated.
-    #[command(alias = "long")]
     CatchUp(catch_up::Arguments),
     /// Supersede or expire many results at once, under load
     ///
     /// Kills the leader partway through and prints the effect on other requests. Fails if a
     /// guarantee is violated.
-    #[command(alias = "volume")]
     MassInvalidation(mass_invalidation::Arguments),
     /// Run a rolling upgrade to this program, under load
     ///

@@ -24,19 +24,19 @@ pub(crate) struct Arguments {
     #[arg(long, default_value_t = 75, value_parser = clap::value_parser!(u64).range(30..=86_400))]
     fault_seconds: u64,
     /// Duration of the fault-free period afterwards, in seconds.
-    #[arg(long, alias = "calm-seconds", default_value_t = 15)]
+    #[arg(long, default_value_t = 15)]
     quiet_seconds: u64,
     /// Minimum number of verified responses.
-    #[arg(long, alias = "ok-least", default_value_t = 10_000)]
+    #[arg(long, default_value_t = 10_000)]
     min_ok: u64,
     /// Minimum number of leader changes.
-    #[arg(long, alias = "leader-changes-least", default_value_t = 3)]
+    #[arg(long, default_value_t = 3)]
     min_leader_changes: usize,
     /// Minimum number of catch-ups by snapshot. In a short run, no node may be down long enough.
-    #[arg(long, alias = "catch-ups-least", default_value_t = 1)]
+    #[arg(long, default_value_t = 1)]
     min_catch_ups: usize,
     /// Check only for hangs, not for speed. Use this with debug builds or on a busy machine.
-    #[arg(long, alias = "patient")]
+    #[arg(long)]
     relaxed_timeouts: bool,
     #[command(flatten)]
     seed: Seed,

@@ -22,7 +22,7 @@ pub(crate) struct Arguments {
     #[arg(long, default_value_t = 8)]
     workers: usize,
     /// Seconds between two steps.
-    #[arg(long, alias = "calm-seconds", default_value_t = 5)]
+    #[arg(long, default_value_t = 5)]
     quiet_seconds: u64,
 }
 

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use candor_client::{Client, SetOptions};
 use candor_ledger::policy::Policy;
-use candor_node::wal::EXIT_DISK;
+use candor_node::data::wal::EXIT_DISK;
 use candor_proto::{AlarmCode, ErrorCode};
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 use rand::{RngExt as _, SeedableRng as _};

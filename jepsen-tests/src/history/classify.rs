@@ -5,7 +5,7 @@
 //! `:info` only weakens a checker, but treating a success as `:fail` would make it unsound.
 
 use candor_client::Error;
-use candor_node::grpc::status::ErrorCode;
+use candor_node::error::ErrorCode;
 
 use super::F;
 

@@ -1,6 +1,6 @@
 //! Converts the SDK's results to history events.
 
-use candor_client::{Attested, Error, Lookup, Missed, Provenance, Recorded, Revoked};
+use candor_client::{Attested, CacheMiss, Error, Lookup, Provenance, Recorded, Revoked};
 use candor_ledger::digest::sha3_256;
 
 use super::{Class, EventKind, F, OpError, OpResult, Response, Tries, class_of, hex_of, key_of};
@@ -153,7 +153,7 @@ fn hit_response(value: &[u8], provenance: &Provenance) -> Response {
     }
 }
 
-fn miss_response(tenant: &str, missed: &Missed) -> Response {
+fn miss_response(tenant: &str, missed: &CacheMiss) -> Response {
     let reason = missed.reason.clone();
     let miss = reason.map(|successor| key_of(tenant, &successor.to_string()));
     Response {

@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use candor_client::Error;
-use candor_node::grpc::status::ErrorCode;
+use candor_node::error::ErrorCode;
 use candor_proto::Effect;
 
 use super::*;

@@ -60,7 +60,7 @@ impl Recorder {
     }
 
     /// Records the endpoints that a finished client could not verify.
-    pub fn blamed(&self, blamed: Vec<candor_client::Blamed>) {
+    pub fn blamed(&self, blamed: Vec<candor_client::EndpointPenalty>) {
         let blamed = blamed.into_iter().map(|penalty| Blamed {
             endpoint: penalty.endpoint,
             answers: penalty.answers,

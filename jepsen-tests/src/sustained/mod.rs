@@ -5,8 +5,6 @@ mod reconcile;
 mod run;
 mod samples;
 
-#[doc(hidden)]
-pub use load::Intensity as Pace;
 pub use load::{Counts, GetMix, Intensity, new_name};
 pub use reconcile::Reconciliation;
 pub(crate) use reconcile::count;

@@ -270,19 +270,21 @@ fn response(outcome: Option<Outcome>, id: RequestId) -> Response {
     }
 }
 
-fn op_result(response: rules::Answer) -> OpResult {
+fn op_result(response: rules::Response) -> OpResult {
     match response {
-        rules::Answer::Conflict { held, .. } => OpResult::Conflict {
+        rules::Response::Conflict { held, .. } => OpResult::Conflict {
             held: hex::encode(held),
         },
-        rules::Answer::Refused { refusal, .. } => OpResult::Refused {
+        rules::Response::Refused { refusal, .. } => OpResult::Refused {
             reason: refusal.code().to_owned(),
             successor: refusal.successor().map(|by| key_of(&by)),
         },
-        rules::Answer::Reinstated { version, .. } => OpResult::Reinstated { version },
-        rules::Answer::Revoked { version } => OpResult::Revoked { version },
-        rules::Answer::Superseded { .. } | rules::Answer::ModelSuperseded => OpResult::Superseded,
-        rules::Answer::Written {
+        rules::Response::Reinstated { version, .. } => OpResult::Reinstated { version },
+        rules::Response::Revoked { version } => OpResult::Revoked { version },
+        rules::Response::Superseded { .. } | rules::Response::ModelSuperseded => {
+            OpResult::Superseded
+        }
+        rules::Response::Written {
             version,
             renewed,
             deadline,
@@ -291,7 +293,7 @@ fn op_result(response: rules::Answer) -> OpResult {
             renewed,
             expires_us: deadline.0,
         },
-        rules::Answer::Attested | rules::Answer::Erased | rules::Answer::Recorded => {
+        rules::Response::Attested | rules::Response::Erased | rules::Response::Recorded => {
             unreachable!("not used here")
         }
     }

@@ -11,7 +11,7 @@ use candor_client::{
 use candor_jepsen::harness::{Cluster, Setup, WAIT_TIMEOUT};
 use candor_jepsen::workload::{TTL, fields};
 use candor_ledger::digest::sha3_256;
-use candor_ledger::entry::{Entry, Model, Op, State, Subject};
+use candor_ledger::entry::{Entry, Model, Op, Subject, SubjectState};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 
@@ -25,7 +25,7 @@ async fn as_of(client: &Client, subject: &Subject, moment: Moment) -> PastTrail 
         .unwrap()
 }
 
-fn state(past: &PastTrail) -> State {
+fn state(past: &PastTrail) -> SubjectState {
     past.past.as_ref().unwrap().state.state()
 }
 
@@ -133,19 +133,19 @@ async fn every_past_state_of_a_result_is_reported_and_proved_by_later_events() {
     // Check the state after each of its events.
     let trail = client.auditlog(&subject.to_string()).await.unwrap();
     let events: Vec<&Entry> = trail.entries.iter().map(|event| &event.entry).collect();
-    let expected = |event: &Entry, active: State| match event.op() {
+    let expected = |event: &Entry, active: SubjectState| match event.op() {
         Op::CacheReadMiss | Op::CacheWrite | Op::CacheReadHit | Op::CacheReinstate => active,
-        Op::CacheRevoke => State::Revoked,
-        Op::CacheSupersede => State::Superseded,
-        Op::CacheExpire => State::Expired,
+        Op::CacheRevoke => SubjectState::Revoked,
+        Op::CacheSupersede => SubjectState::Superseded,
+        Op::CacheExpire => SubjectState::Expired,
         other => panic!("{other}"),
     };
     for (at, event) in events.iter().enumerate() {
         let past = as_of(&client, &subject, Moment::After(event.seq)).await;
         let active = match (event.n, event.op()) {
-            (1, _) => State::Absent,
-            (_, Op::CacheReadMiss) => State::Superseded,
-            _ => State::Active,
+            (1, _) => SubjectState::Absent,
+            (_, Op::CacheReadMiss) => SubjectState::Superseded,
+            _ => SubjectState::Active,
         };
         assert_eq!(
             state(&past),
@@ -164,7 +164,7 @@ async fn every_past_state_of_a_result_is_reported_and_proved_by_later_events() {
     let before = as_of(&client, &subject, Moment::After(Seq(0))).await;
     assert_eq!(
         (state(&before), before.next),
-        (State::Absent, Some(events[0].seq))
+        (SubjectState::Absent, Some(events[0].seq))
     );
 
     let read = events
@@ -180,11 +180,11 @@ async fn every_past_state_of_a_result_is_reported_and_proved_by_later_events() {
     assert!(read.time < just_before);
     assert_eq!(
         state(&as_of(&client, &subject, Moment::At(just_before)).await),
-        State::Active
+        SubjectState::Active
     );
     assert_eq!(
         state(&as_of(&client, &subject, Moment::At(deadline)).await),
-        State::Expired
+        SubjectState::Expired
     );
 
     let models = client
@@ -193,6 +193,9 @@ async fn every_past_state_of_a_result_is_reported_and_proved_by_later_events() {
         .unwrap();
     let gone = &models.entries[0].entry;
     let past = as_of(&client, &subject, Moment::After(gone.seq)).await;
-    assert_eq!((state(&past), past.caveats().len()), (State::Superseded, 0));
+    assert_eq!(
+        (state(&past), past.caveats().len()),
+        (SubjectState::Superseded, 0)
+    );
     refuses_what_it_cannot_know(&cluster, &subject, &last).await;
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use candor_client::operator::messages::GetStatusResponse;
-use candor_client::{Blamed, Client, SetOptions, WaitFor};
+use candor_client::{Client, EndpointPenalty, SetOptions, WaitFor};
 use candor_jepsen::harness::{Cluster, WAIT_TIMEOUT, directories};
 use candor_jepsen::workload::TTL;
 use candor_ledger::entry::{Body, MemberChange};
@@ -181,7 +181,7 @@ async fn clients_and_auditors_who_know_only_the_first_members_follow_to_the_last
         old.any(|address| endpoint.ends_with(address))
     };
     let blamed = client.endpoint_penalties();
-    let only_removed = |item: &Blamed| item.endpoint.as_deref().is_some_and(removed);
+    let only_removed = |item: &EndpointPenalty| item.endpoint.as_deref().is_some_and(removed);
     assert!(blamed.iter().all(only_removed), "{blamed:?}");
     drop(client);
 

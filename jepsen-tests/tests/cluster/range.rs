@@ -13,7 +13,7 @@ use candor_ledger::policy::Policy;
 use candor_ledger::replay::Replay;
 use candor_ledger::tree::leaf_hash;
 use candor_ledger::verify::Outcome;
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 

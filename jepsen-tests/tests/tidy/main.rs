@@ -21,7 +21,6 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("candor-ledger-tests", &[]),
     ("candor-mock-upstream", &["candor-runtime"]),
     ("candor-proto", &[]),
-    ("candor-store", &["candor-storage"]),
     ("candor-verify", &[]),
     ("candor-ledger", &["candor-verify"]),
     ("candor-report", &["candor-ledger", "candor-records"]),
@@ -43,8 +42,6 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("candor-records", &["candor-ledger", "candor-schemas"]),
     ("candor-storage", &["candor-ledger"]),
     ("candor-runtime", &["candor-ledger"]),
-    ("candor-index", &["candor-storage"]),
-    ("candor-http", &["candor-runtime"]),
     (
         "candor-client",
         &[

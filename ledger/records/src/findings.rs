@@ -132,9 +132,6 @@ pub struct FindingState<'s> {
     pub outdated: Option<&'s Step>,
 }
 
-#[doc(hidden)]
-pub use FindingState as Life;
-
 /// Returns the findings of a judgement that are violations.
 pub fn violations(judgement: &Judgement) -> impl Iterator<Item = &Finding> {
     judgement
@@ -161,7 +158,7 @@ pub fn basis_of(judgement: &Judgement) -> Option<String> {
 
 impl Kind {
     /// All kinds, the most urgent first.
-    pub const KNOWN: &[Self] = &[
+    pub const ALL: &[Self] = &[
         Self::CheckFailed,
         Self::Violation,
         Self::Fairness,
@@ -172,21 +169,9 @@ impl Kind {
         Self::TrialUsed,
     ];
 
-    /// The kinds of version 0.5.0. Its length is a part of its type, so it cannot grow.
-    #[doc(hidden)]
-    pub const ALL: [Self; 7] = [
-        Self::CheckFailed,
-        Self::Violation,
-        Self::Fairness,
-        Self::Gap,
-        Self::RetentionFailed,
-        Self::ReviewDue,
-        Self::Drift,
-    ];
-
     /// Returns the names of all kinds, for a message.
     pub fn known_names() -> String {
-        let names: Vec<_> = Self::KNOWN.iter().map(|kind| kind.name()).collect();
+        let names: Vec<_> = Self::ALL.iter().map(|kind| kind.name()).collect();
         names.join(", ")
     }
 
@@ -206,7 +191,7 @@ impl Kind {
 
     /// Returns the kind with this name.
     pub fn named(name: &str) -> Option<Self> {
-        Self::KNOWN.iter().copied().find(|kind| kind.name() == name)
+        Self::ALL.iter().copied().find(|kind| kind.name() == name)
     }
 }
 

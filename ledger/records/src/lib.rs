@@ -8,7 +8,6 @@ use candor_schemas as schemas;
 
 #[doc(hidden)]
 pub mod action;
-mod aliases;
 pub mod case;
 #[doc(hidden)]
 pub mod copies;
@@ -83,8 +82,6 @@ pub mod wire;
 #[doc(hidden)]
 pub mod zone;
 
-#[doc(hidden)]
-pub use aliases::*;
 #[doc(hidden)]
 pub use candor_ledger::contents::packing;
 pub use candor_schemas::{Verdict, Violation, schema_of};

@@ -48,8 +48,6 @@ pub use bundle::{
     Unverified, Withheld, is_html,
 };
 #[doc(hidden)]
-pub use candor_ledger::verify::verify_evidence_file as verify_evidence;
-#[doc(hidden)]
 pub use candor_records::evidence_set::EvidenceSet;
 pub use cases::{DETAILED_MAX, ModelName};
 pub use coverage::coverage_json;

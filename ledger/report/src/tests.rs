@@ -8,7 +8,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use candor_ledger::outside::AuditOptions;
+use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::Outcome;
 use candor_records::mandate::{Answer, Rating};

@@ -42,11 +42,6 @@ pub const REFRESH_REASON: &str = "a caller asked for a fresh answer";
 /// The newest version that this program can apply.
 pub const RULES_NEWEST: u32 = RULES_V6;
 
-/// The first four versions. Programs name this array's type, so it cannot grow: use
-/// `RULES_V1..=RULES_NEWEST`.
-#[doc(hidden)]
-pub const RULES_KNOWN: [u32; 4] = [RULES_V1, RULES_V2, RULES_V3, RULES_V4];
-
 /// Whether this program can apply a version of the rules.
 pub(super) fn is_known_version(rules: u32) -> bool {
     (RULES_V1..=RULES_NEWEST).contains(&rules)

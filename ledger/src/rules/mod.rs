@@ -30,8 +30,8 @@ pub mod settings;
 mod state;
 
 pub use allowed::{
-    Effective, REFRESH_REASON, RULES_KNOWN, RULES_NEWEST, RULES_V1, RULES_V2, RULES_V3, RULES_V4,
-    RULES_V5, RULES_V6, SUCCESSORS_MAX, effective, model_of,
+    Effective, REFRESH_REASON, RULES_NEWEST, RULES_V1, RULES_V2, RULES_V3, RULES_V4, RULES_V5,
+    RULES_V6, SUCCESSORS_MAX, effective, model_of,
 };
 pub use candor_verify::entry::Params;
 pub use decide::{DecideError, Ruling, SealDue, ValueName, decide};
@@ -60,11 +60,4 @@ pub use self::{
     decide::decide_with,
     evolve::{evolve_stub, evolve_with},
     overlay::Overlay,
-};
-
-// Former names.
-#[doc(hidden)]
-pub use self::{
-    PastBuilder as PastTeller, RecordedResponse as Answered, Response as Answer,
-    ResultStatus as Standing, StoredResult as Held, TickSummary as Ticked,
 };

@@ -8,7 +8,6 @@
     reason = "test"
 )]
 
-mod aliases;
 mod contents;
 mod entry;
 mod evidence;

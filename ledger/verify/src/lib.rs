@@ -57,8 +57,6 @@ mod format;
 pub mod tree;
 mod trust;
 
-#[doc(hidden)]
-pub use audit::anchoring as outside;
 pub use audit::{anchoring, evidence, export, proof, receipt, verify, witnessed_proof};
 pub use format::{canonical, decimal, digest, escape, fingerprint, ids, text, time};
 pub use trust::{checkpoint, head, note, policy};
@@ -89,12 +87,6 @@ pub mod succession {
 
 #[doc(inline)]
 pub use audit::index;
-
-/// The former name of [`escape`].
-#[doc(hidden)]
-pub mod shown {
-    pub use crate::escape::{Escaped as Shown, escaped as shown};
-}
 
 /// Public keys and signatures.
 pub mod signature {

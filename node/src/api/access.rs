@@ -114,7 +114,7 @@ pub const CALLS: [(&str, &[Right]); 60] = [
     ("/candor.cluster.v1.KeyService/install_keys", &[Operate]),
     ("/candor.cluster.v1.KeyService/test_keys", &[Operate]),
     ("/candor.cluster.v1.KeyService/rotate_keys", &[Operate]),
-    ("/candor.access.v1.AccessService/get_caller", Right::KNOWN),
+    ("/candor.access.v1.AccessService/get_caller", Right::ALL),
     (
         "/candor.access.v1.AccessService/create_token",
         &[Admin, SignIn],
@@ -217,18 +217,18 @@ pub(crate) fn call_at(path: &str) -> Option<&'static str> {
 
 /// Renders the table as Markdown.
 pub fn table() -> String {
-    let names: Vec<_> = Right::KNOWN.iter().copied().map(Right::as_str).collect();
+    let names: Vec<_> = Right::ALL.iter().copied().map(Right::as_str).collect();
     let names = names.join("` | `");
     let head = format!(
         "| call | `{names}` |\n|{}\n",
-        " --- |".repeat(Right::KNOWN.len() + 1)
+        " --- |".repeat(Right::ALL.len() + 1)
     );
 
     let rows = CALLS.iter().chain(LATER_CALLS).map(|(call, rights)| {
         // A call without rights is open to anyone who can reach the port.
         let is_allowed = |right: &Right| rights.is_empty() || rights.contains(right);
         let mark = |right: &Right| if is_allowed(right) { " ✓ |" } else { " |" };
-        let marks: String = Right::KNOWN.iter().map(mark).collect();
+        let marks: String = Right::ALL.iter().map(mark).collect();
         format!("| {} |{marks}\n", display_name(call))
     });
     std::iter::once(head).chain(rows).collect()

@@ -15,10 +15,6 @@ use tokio::time::Sleep;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
-// Old names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{Closable as Bound, ConnectionCloser as Cut, wait_for_stop as raised};
-
 /// How long calls may continue after the node starts draining.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
 

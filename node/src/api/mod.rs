@@ -20,7 +20,3 @@ pub(crate) mod token_history;
 pub mod tokens;
 pub(crate) mod trail;
 pub(crate) mod usage;
-
-// Old names, kept for compatibility.
-#[doc(hidden)]
-pub use self::drain as cut;

@@ -17,10 +17,6 @@ use crate::data::storage::DiskSpace;
 use crate::env::Env;
 use crate::error::ApiError;
 
-// Old names, kept for compatibility.
-#[doc(hidden)]
-pub use self::PeerRequestHandler as PeerFace;
-
 /// The adapter that serves peer requests from [`Api`].
 pub struct PeerRequestHandler<E: Env>(pub Arc<Api<E>>);
 

@@ -48,7 +48,7 @@ pub enum Right {
 
 impl Right {
     /// Every right.
-    pub const KNOWN: &[Self] = &[
+    pub const ALL: &[Self] = &[
         Self::Read,
         Self::Append,
         Self::Write,
@@ -63,22 +63,6 @@ impl Right {
         Self::Admin,
         Self::SignIn,
         Self::Invalidate,
-    ];
-
-    /// The first rights of [`Right::KNOWN`]. The length is a part of the type, and so stays.
-    pub const ALL: [Self; 12] = [
-        Self::Read,
-        Self::Append,
-        Self::Write,
-        Self::Audit,
-        Self::AuditAll,
-        Self::Operate,
-        Self::Metrics,
-        Self::Backup,
-        Self::Anchor,
-        Self::Gateway,
-        Self::Entries,
-        Self::Admin,
     ];
 
     /// Returns the name used in the token file.
@@ -114,7 +98,7 @@ impl Right {
             "operator" => Some(Self::Operate),
             "reader" => Some(Self::Read),
             "writer" => Some(Self::Write),
-            text => Self::KNOWN
+            text => Self::ALL
                 .iter()
                 .copied()
                 .find(|right| right.as_str() == text),
@@ -182,7 +166,7 @@ impl Principal {
             Some(period) => format!("@{}/{}", period.start(), period.end()),
             None => String::new(),
         };
-        Right::KNOWN
+        Right::ALL
             .iter()
             .filter(|right| self.may(**right))
             .map(|right| format!("{}{period}", right.as_str()))

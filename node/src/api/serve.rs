@@ -42,10 +42,6 @@ use crate::cluster::peers::{
 use crate::commit::consensus::Leadership;
 use crate::env::{Disk, Env, Task};
 
-// Old names, kept for compatibility.
-#[doc(hidden)]
-pub use self::wait_for_stop as raised;
-
 /// How often gauges, health status and peer addresses are refreshed.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of concurrent calls on one client connection.
@@ -230,7 +226,6 @@ fn update_gauges<E: Env>(cluster: &Cluster<E>, is_leader: bool) {
     let progress = cluster.log.shelf.progress();
     metrics.catch_up_done.set(progress.done);
     metrics.catch_up_needed.set(progress.total);
-    metrics.catch_up_total.set(progress.total);
 
     let archive = cluster.ledger.reader.archive_status();
     metrics.archive_entries.set(archive.entries);

@@ -20,10 +20,6 @@ use super::principal::{NAME_LEN_MAX, Principal, Quota, Right};
 use crate::cluster::events;
 use crate::error::{ApiError, ErrorCode};
 
-// Old names, kept for compatibility.
-#[doc(hidden)]
-pub use self::Credentials as Shown;
-
 /// Maximum number of credentials in one file.
 pub const TOKENS_MAX: usize = 10_000;
 /// The number of hex digits in a token's ID.
@@ -39,10 +35,6 @@ pub struct Tokens {
     /// Read by every call, and written when the file is reloaded.
     file: Arc<RwLock<TokenFile>>,
 }
-
-// The lock is not poisoned by a panic, but its value is only ever replaced as a whole.
-impl std::panic::UnwindSafe for Tokens {}
-impl std::panic::RefUnwindSafe for Tokens {}
 
 #[derive(Clone, Debug, Default)]
 struct TokenFile {
@@ -276,12 +268,6 @@ pub(super) fn is_generated(header: &str) -> bool {
     bearer_token(header).is_some_and(|token| token.starts_with(TOKEN_PREFIX))
 }
 
-/// Checks whether a line of a token file belongs to this token.
-pub fn is_line_of(line: &str, token: &str) -> bool {
-    let credential = line.split_ascii_whitespace().next().unwrap_or_default();
-    credential.eq_ignore_ascii_case(&hex::encode(token_hash(token)))
-}
-
 /// Extracts the token from an `authorization` header. The scheme is case-insensitive (RFC 9110,
 /// section 11.1).
 fn bearer_token(header: &str) -> Option<&str> {
@@ -447,7 +433,6 @@ mod tests {
         let token = new_token([7; 32]);
         let line = token_line(&token, "acme", "service-a", &[Right::Read, Right::Write]);
         assert!(!line.contains(&token), "the token itself is never written");
-        assert!(is_line_of(&line, &token) && !is_line_of(&line, "other"));
         let tokens = Tokens::parse(&format!("# two\n\n{line}")).unwrap();
         let principal = tokens.principal(&token).unwrap();
         assert_eq!(

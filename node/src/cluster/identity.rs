@@ -17,10 +17,6 @@ use serde::{Deserialize, Serialize};
 use super::redundant_copy::{self, RedundantCopy};
 use crate::env::{Disk, Env};
 
-// Old names, kept for compatibility.
-#[doc(hidden)]
-pub use self::KnownPeers as PeerMemory;
-
 /// Maximum number of its own boot IDs that a node keeps: those that peers saw last, and the newest.
 pub const BOOT_IDS_MAX: usize = 64;
 /// The only identity format so far.

@@ -17,9 +17,6 @@ const PATH: &str = "invitation.json";
 #[derive(Debug, Default)]
 pub struct Invitation(RwLock<BTreeMap<u64, String>>);
 
-// The lock is not poisoned by a panic, but its value is only ever replaced as a whole.
-impl std::panic::RefUnwindSafe for Invitation {}
-
 impl Invitation {
     /// Loads the file. A damaged file is treated as listing one impossible member, so that damage
     /// never admits a stranger.

@@ -29,7 +29,3 @@ pub mod verifier;
 pub use members::{Cluster, NewMember};
 
 pub use crate::commit::markers::MarkerRequest;
-
-// Old names, kept for compatibility.
-#[doc(hidden)]
-pub use self::monitors as duties;

@@ -13,8 +13,8 @@ use candor_ledger::recovery::{ACTOR, DRILL_ACTOR};
 use candor_ledger::rules::roles::{self, RoleChange};
 use candor_ledger::rules::settings;
 use candor_ledger::rules::{
-    AddRecord, Answer, EraseValue, HOLD_KIND, ModelSupersede, Operation, Outcome, RULES_V2,
-    RULES_V4, Request, Revoke, StateView as _, Supersede,
+    AddRecord, EraseValue, HOLD_KIND, ModelSupersede, Operation, Outcome, RULES_V2, RULES_V4,
+    Request, Response, Revoke, StateView as _, Supersede,
 };
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -250,7 +250,7 @@ async fn submit<E: Env>(
         return Err(ApiError::new(ErrorCode::Internal, message));
     }
     Ok(match &applied.outcome {
-        Outcome::Answered(result) => !matches!(result.answer, Answer::Refused { .. }),
+        Outcome::Answered(result) => !matches!(result.answer, Response::Refused { .. }),
         _ => true,
     })
 }

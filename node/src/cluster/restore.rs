@@ -16,10 +16,6 @@ use crate::data::store::{
 };
 use crate::env::{Disk, Env, MODE_PUBLIC};
 
-// Old names, kept for compatibility.
-#[doc(hidden)]
-pub use self::UnfinishedRestore as NotBegun;
-
 /// The marker file of a restore in progress. It remains if the restore is interrupted.
 const IN_PROGRESS_FILE: &str = "restoring";
 /// The marker file of a finished restore. It remains until single-node recovery has run.

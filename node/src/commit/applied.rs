@@ -155,7 +155,3 @@ pub fn cosigners(log: &LogState) -> Vec<CosignerPublic> {
         .map(|member| CosignerPublic::new(&log.origin, member.node, member.cosigner))
         .collect()
 }
-
-// Former names, kept for compatibility.
-#[doc(hidden)]
-pub use self::ApplyStatus as Applying;

@@ -249,10 +249,6 @@ impl PeerClocks {
     }
 }
 
-// Former names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{POLL_INTERVAL as ASK_EVERY, PeerClocks as Clocks};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,5 @@
 //! The queue of marker drafts from apply to the marker thread.
 
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -13,10 +12,6 @@ use crate::data::store::MarkerDraft;
 /// an older one, but every state batch is kept.
 #[derive(Clone, Default)]
 pub struct MarkerQueue(Arc<MarkerQueueInner>);
-
-// These are part of the released interface, and parking_lot's locks do not provide them.
-impl UnwindSafe for MarkerQueue {}
-impl RefUnwindSafe for MarkerQueue {}
 
 #[derive(Default)]
 struct MarkerQueueInner {
@@ -77,7 +72,3 @@ impl MarkerQueue {
         self.0.newest.lock()
     }
 }
-
-// Former names, kept for compatibility.
-#[doc(hidden)]
-pub use self::MarkerQueue as Offers;

@@ -173,7 +173,3 @@ impl<E: Env> MarkerTask<E> {
         tracing::error!(problem = %error, "postponing markers until the damage is repaired");
     }
 }
-
-// Former names, kept for compatibility.
-#[doc(hidden)]
-pub use self::MarkerTask as Markers;

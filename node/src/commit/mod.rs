@@ -1,7 +1,6 @@
 //! The commit path: batches operations into commands, orders them with Raft, applies them to the
 //! ledger on every node, and seals the result.
 
-mod aliases;
 pub mod applied;
 pub mod apply;
 pub mod clock;
@@ -20,7 +19,3 @@ pub mod proposer;
 mod seal_group;
 pub mod sealer;
 pub mod snapshots;
-
-// Former names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{marker_queue as offers, snapshots as shelf};

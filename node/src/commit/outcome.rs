@@ -1,7 +1,7 @@
 //! Accessors for the outcome of an operation.
 
 use candor_ledger::ids::Seq;
-use candor_ledger::rules::{Answer, Outcome};
+use candor_ledger::rules::{Outcome, Response};
 
 /// Returns the entry that an outcome refers to, whether this attempt or an earlier one created it.
 pub fn entry_of(outcome: &Outcome) -> Option<Seq> {
@@ -33,16 +33,16 @@ pub fn name(outcome: &Outcome) -> &'static str {
     match outcome {
         Outcome::AlreadyInitialised => "already_initialised",
         Outcome::Answered(result) => match result.answer {
-            Answer::Attested => "attested",
-            Answer::Conflict { .. } => "conflict",
-            Answer::Erased => "erased",
-            Answer::ModelSuperseded => "model_superseded",
-            Answer::Recorded => "recorded",
-            Answer::Refused { .. } => "refused",
-            Answer::Reinstated { .. } => "reinstated",
-            Answer::Revoked { .. } => "revoked",
-            Answer::Superseded { .. } => "superseded",
-            Answer::Written { .. } => "written",
+            Response::Attested => "attested",
+            Response::Conflict { .. } => "conflict",
+            Response::Erased => "erased",
+            Response::ModelSuperseded => "model_superseded",
+            Response::Recorded => "recorded",
+            Response::Refused { .. } => "refused",
+            Response::Reinstated { .. } => "reinstated",
+            Response::Revoked { .. } => "revoked",
+            Response::Superseded { .. } => "superseded",
+            Response::Written { .. } => "written",
         },
         Outcome::ChangeRefused(_) => "change_refused",
         Outcome::ContentRead(_) => "content_read",
@@ -59,7 +59,3 @@ pub fn name(outcome: &Outcome) -> &'static str {
         Outcome::Ticked(_) => "ticked",
     }
 }
-
-// Former names, kept for compatibility.
-#[doc(hidden)]
-pub use self::created_by as made_by;

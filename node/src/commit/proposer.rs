@@ -50,10 +50,6 @@ pub struct Proposer {
     gate: WriteGate,
 }
 
-// The released type had both traits. A panic cannot leave a channel's value half changed.
-impl std::panic::UnwindSafe for Proposer {}
-impl std::panic::RefUnwindSafe for Proposer {}
-
 /// What the caller of an operation waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitsFor {

@@ -410,10 +410,6 @@ pub struct Signer {
     keyring: Keyring,
 }
 
-// The released type had both traits. A panic cannot leave the keyring half changed.
-impl std::panic::UnwindSafe for Signer {}
-impl std::panic::RefUnwindSafe for Signer {}
-
 impl Signer {
     /// Starts the thread, which ends when the last handle is dropped.
     pub fn start<E: Env>(env: &E, keys: Arc<SigningKeys>) -> Self {
@@ -469,12 +465,6 @@ async fn leadership_lost(mut leadership: watch::Receiver<Leadership>, term: u64)
     };
     let _ = leadership.wait_for(|current| !still_leads(current)).await;
 }
-
-// Former names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{
-    CosignClient as AskCosign, CosignOutcome as CosignAnswer, handle_cosign as answer_cosign,
-};
 
 #[cfg(test)]
 mod tests;

@@ -2,7 +2,6 @@
 //! them.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,10 +27,6 @@ pub(crate) const GRACE: Duration = Duration::from_mins(1);
 /// Tracks the snapshots that this node can offer, the one offered to it, and outgoing transfers.
 #[derive(Clone)]
 pub struct SnapshotRegistry(Arc<RegistryInner>);
-
-// These are part of the released interface, and parking_lot's locks do not provide them.
-impl UnwindSafe for SnapshotRegistry {}
-impl RefUnwindSafe for SnapshotRegistry {}
 
 struct RegistryInner {
     own: Mutex<OwnSnapshots>,
@@ -308,7 +303,3 @@ impl Snapshots for SnapshotRegistry {
         }
     }
 }
-
-// Former names, kept for compatibility.
-#[doc(hidden)]
-pub use self::SnapshotRegistry as Shelf;

@@ -1,6 +1,5 @@
 //! A node's storage: the Raft log, the ledger files, and the state derived from the ledger.
 
-mod aliases;
 mod cache;
 pub(crate) mod holds;
 pub(crate) mod pages;
@@ -11,7 +10,3 @@ pub mod state;
 pub mod storage;
 pub mod store;
 pub mod wal;
-
-// Former names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{queries as records, shared_state as fold};

@@ -63,7 +63,3 @@ pub fn next_work<V: StateView>(view: &V) -> Result<Option<Micros>, ViewError> {
         _ => None,
     })
 }
-
-// Former names, kept for compatibility.
-#[doc(hidden)]
-pub use self::model_superseded_by as model_gave_way;

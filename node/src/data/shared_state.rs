@@ -280,7 +280,3 @@ impl SharedState {
         self.0.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
-
-// Former names, kept for compatibility.
-#[doc(hidden)]
-pub use self::SharedState as Fold;

@@ -5,7 +5,6 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
-use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,8 +28,7 @@ use super::{
 pub struct RealEnv {
     disk: RealDisk,
     simulated_clock: Option<Arc<SimulatedClock>>,
-    /// The released type is unwind-safe, and a panic cannot leave a gate between two states.
-    gate: Option<Arc<AssertUnwindSafe<WriteGate>>>,
+    gate: Option<Arc<WriteGate>>,
 }
 
 impl RealEnv {
@@ -47,7 +45,7 @@ impl RealEnv {
     }
 
     pub(crate) fn with_gate(mut self, gate: Option<WriteGate>) -> Self {
-        self.gate = gate.map(AssertUnwindSafe).map(Arc::new);
+        self.gate = gate.map(Arc::new);
         self
     }
 
@@ -68,7 +66,7 @@ impl Env for RealEnv {
     }
 
     fn gate(&self) -> Option<&WriteGate> {
-        self.gate.as_ref().map(|gate| &gate.0)
+        self.gate.as_deref()
     }
 
     fn system_wall(&self) -> Micros {

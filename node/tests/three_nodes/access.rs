@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use candor_node::api::access::{CALLS, ENTRY_TILES, METRICS};
-use candor_node::api::tokens::name_line;
+use candor_node::api::principal::Right;
+use candor_node::api::tokens::{Tokens, name_line, token_line};
 use candor_node::config::{Config, EXAMPLE};
 use candor_node::env::real::RealEnv;
-use candor_node::principal::{Right, Tokens, token_line};
 use candor_proto::tls::{OwnFiles, Tls, TlsFiles};
 use hyper_util::rt::TokioIo;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
@@ -167,7 +167,7 @@ async fn each_call_requires_its_rights_and_rejects_expired_revoked_or_unknown_cr
     let port = free_ports();
     let config = tls_config(folder.path(), port);
 
-    let mut lines: String = Right::KNOWN
+    let mut lines: String = Right::ALL
         .iter()
         .flat_map(|right| {
             let name = right.as_str();
@@ -179,7 +179,7 @@ async fn each_call_requires_its_rights_and_rejects_expired_revoked_or_unknown_cr
             ]
         })
         .collect();
-    let mut ordinary = Right::KNOWN.to_vec();
+    let mut ordinary = Right::ALL.to_vec();
     ordinary.retain(|right| *right != Right::Anchor);
 
     let all = token_line("expired", "acme", "a", &ordinary);
@@ -207,7 +207,7 @@ async fn each_call_requires_its_rights_and_rejects_expired_revoked_or_unknown_cr
     tokens.replace(&Tokens::parse(&lines).unwrap());
 
     for (call, rights) in CALLS {
-        for &right in Right::KNOWN {
+        for &right in Right::ALL {
             let is_allowed = rights.is_empty() || rights.contains(&right);
             let denial = anonymous.denial(call, Some(right.as_str())).await;
             let code = denial.as_ref().map(|(code, _)| *code);

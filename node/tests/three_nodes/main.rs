@@ -9,7 +9,6 @@
 )]
 
 mod access;
-mod aliases;
 mod clock;
 mod erasure;
 mod faults;

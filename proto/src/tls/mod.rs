@@ -9,8 +9,6 @@ mod explain;
 mod files;
 mod stream;
 
-#[doc(hidden)]
-pub use self::{Listener as Door, Reload as News};
 pub use certificate::Certificate;
 pub use files::{OwnFiles, TlsError, TlsFiles};
 pub use stream::{Caller, Stream};

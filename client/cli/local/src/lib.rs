@@ -29,7 +29,6 @@
 
 use std::time::Duration;
 
-mod aliases;
 mod bootstrap;
 #[cfg(feature = "dev")]
 pub mod dev;
@@ -44,8 +43,6 @@ pub mod replay;
 #[doc(hidden)]
 pub mod serve;
 
-#[doc(hidden)]
-pub use aliases::*;
 pub use bootstrap::{bootstrap, bootstrap_replacing, member_from_identity};
 #[cfg(feature = "cluster")]
 pub use nodes::*;

@@ -3,7 +3,6 @@
 //! [`Workers`] is a set of tasks with a shared stop signal. A [`Load`] is a set of workers that
 //! repeat a [`Workload`], which defines the requests and checks the responses.
 
-use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,11 +13,6 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-#[doc(hidden)]
-pub use self::{
-    Pacer as Pace, RoundContext as Turn, StopSignal as Stop, Workload as Work,
-    is_transient as is_excused,
-};
 use super::WAIT_TIMEOUT;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -263,9 +257,6 @@ pub struct Pacer {
     /// The earliest start of the next operation. The lock is held only to advance it.
     next: Mutex<Instant>,
 }
-
-// A panic cannot leave the time half updated.
-impl RefUnwindSafe for Pacer {}
 
 impl Pacer {
     /// Allows one operation per `interval`.

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use candor_client::Client;
 use candor_ledger::entry::tenant::{Change, RegisteredKey};
-use candor_node::principal::{Right, new_token, token_line};
+use candor_node::api::principal::Right;
+use candor_node::api::tokens::{new_token, token_line};
 use candor_services::files::read_text;
 use candor_services::secrets::{fill_random, write_secret};
 use candor_storage::file::AtomicWrite;

@@ -87,7 +87,7 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
             from: args.from,
             to: args.to,
         };
-        if let Some(period) = client.caller().await?.and_then(|caller| caller.period) {
+        if let Some(period) = client.whoami().await?.period {
             bounds = restrict_to_period(bounds, &period, checkpoint.sealed())?;
         }
         let filled = fill_draft(&client, checkpoint, bounds, &args.anchors, &mut draft).await?;

@@ -49,18 +49,14 @@ impl ProveCommand {
 #[derive(Subcommand)]
 pub(crate) enum AuditCommand {
     #[command(flatten)]
-    Auditor(candor_audit::Command),
+    Auditor(candor_audit::WholeLedgerCommand),
     Attest(AttestArgs),
 }
 
 impl AuditCommand {
     pub(crate) fn run(&self, output: Output) -> anyhow::Result<ExitCode> {
         match self {
-            Self::Auditor(command) => Ok(candor_audit::run_with_backups(
-                command,
-                Some(crate::common::backups::verify),
-                output.into(),
-            )),
+            Self::Auditor(command) => Ok(candor_audit::run_on_whole_ledger(command, output.into())),
             Self::Attest(args) => attest(args, output),
         }
     }

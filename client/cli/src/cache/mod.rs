@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use candor_client::{
-    Attested, GetOptions, Lookup, Missed, Moment, SetOptions, Verified, WaitFor, finish_reason,
+    Attested, CacheMiss, GetOptions, Lookup, Moment, SetOptions, Verified, WaitFor, finish_reason,
 };
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Metadata, MissReason};
@@ -188,7 +188,7 @@ fn set(args: &SetArgs, output: Output) -> anyhow::Result<ExitCode> {
         timeout: None,
     };
     if let Some(reason) = &args.metadata.finish_reason {
-        options = options.finished(reason)?;
+        options = options.with_finish_reason(reason)?;
     }
 
     let value = read_value(&args.value)?;
@@ -359,7 +359,7 @@ fn hit_json(verified: &Verified, out: Option<&Path>) -> Value {
     })
 }
 
-fn print_miss(missed: &Missed, output: Output) -> anyhow::Result<ExitCode> {
+fn print_miss(missed: &CacheMiss, output: Output) -> anyhow::Result<ExitCode> {
     let (reason, successor) = describe_miss(&missed.reason);
     if output == Output::Json {
         let fields = json!({

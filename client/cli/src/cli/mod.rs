@@ -11,7 +11,6 @@ use crate::{audit, backup, cache, cluster, console, model, ops, record, role, to
 #[cfg(feature = "server")]
 use crate::{dev, doctor, gateway, mcp, restore, serve};
 
-mod former;
 mod help;
 
 /// Record AI model calls and decisions in a tamper-evident ledger that anyone can verify.
@@ -96,14 +95,14 @@ enum Command {
 
 /// Returns the definition of the whole command line.
 fn command() -> clap::Command {
-    let root = former::hide_superseded(Arguments::command());
+    let root = Arguments::command();
     let template = help::template(&root);
     root.help_template(template)
 }
 
 fn try_parse(argv: &[OsString]) -> Result<Arguments, clap::Error> {
     let root = command();
-    let argv = console::escape_arguments(&root, former::respell(argv.to_vec()));
+    let argv = console::escape_arguments(&root, argv.to_vec());
     Arguments::from_arg_matches_mut(&mut root.try_get_matches_from(argv)?)
 }
 

@@ -1,4 +1,4 @@
-//! Tests of the command-line definition: the reference page, the examples and the old flag names.
+//! Tests of the command-line definition: the reference page and the examples.
 #![allow(clippy::unwrap_used, reason = "test")]
 
 use std::collections::BTreeMap;
@@ -8,8 +8,8 @@ use candor_audit::EXIT_STATUS;
 use clap::{ArgMatches, Command};
 use clap_markdown::MarkdownOptions;
 
+use super::command;
 use super::help::GROUPS;
-use super::{command, former};
 
 const HEADER: &str = "\
 # `candor` command reference
@@ -97,12 +97,12 @@ fn list_exit_statuses_once(page: &str) -> String {
     format!("{page}\n## Exit status of a verification\n\n{block}\n")
 }
 
-fn respelled(line: &str) -> Vec<OsString> {
-    former::respell(line.split_whitespace().map(OsString::from).collect())
+fn words(line: &str) -> Vec<OsString> {
+    line.split_whitespace().map(OsString::from).collect()
 }
 
 fn parse(line: &str) -> Result<ArgMatches, clap::Error> {
-    command().try_get_matches_from(respelled(line))
+    command().try_get_matches_from(words(line))
 }
 
 #[test]
@@ -203,95 +203,6 @@ fn the_examples_in_the_help_are_valid_command_lines() {
 }
 
 #[test]
-fn old_flag_names_are_hidden_aliases_of_the_new_ones() {
-    for (line, old, new) in [
-        ("record add d FLAG a=1 --field b=2", "--say", "--field"),
-        ("record show d FLAG d.html", "--page", "--html"),
-        (
-            "node recover --config c FLAG",
-            "--alone",
-            "--force-new-cluster",
-        ),
-        (
-            "backup restore --from b --folder f FLAG n",
-            "--later",
-            "--reapply-from",
-        ),
-        (
-            "cluster init FLAG n --cause c",
-            "--former",
-            "--previous-checkpoint",
-        ),
-        (
-            "cluster policy --trust p FLAG",
-            "--present-only",
-            "--current-only",
-        ),
-    ] {
-        let with = |flag| format!("candor {}", line.replace("FLAG", flag));
-        assert_eq!(parse(&with(old)).unwrap(), parse(&with(new)).unwrap());
-        let help = parse(&with("--help")).unwrap_err().to_string();
-        assert!(help.contains(new) && !help.contains(old), "{help}");
-    }
-
-    for incomplete in [
-        "candor cluster init --former n",
-        "candor cluster init --cause c",
-        "candor cluster policy --present-only",
-    ] {
-        assert!(parse(incomplete).is_err(), "{incomplete}");
-    }
-}
-
-/// Each line has a command of 0.3.0, the command that does its work today, and its flags. A flag that
-/// takes a value ends in `=`.
-#[test]
-fn every_released_command_and_flag_reaches_the_same_action() {
-    let mut root = command();
-    root.build();
-    let lines = include_str!("released.txt").lines();
-    assert!(lines.clone().count() > 90);
-
-    for line in lines {
-        let [former, today, flags] = line.split('|').collect::<Vec<_>>().try_into().unwrap();
-        for start in [
-            "candor",
-            "candor help",
-            "candor --output json",
-            "candor --output=json",
-        ] {
-            // A later word that is also a command's name stays as it is.
-            let expected = format!("{start} {today} get");
-            let expected: Vec<_> = expected.split_whitespace().collect();
-            assert_eq!(respelled(&format!("{start} {former} get")), expected);
-        }
-
-        let action = today.split_whitespace().fold(&root, |group, name| {
-            group.find_subcommand(name).expect(line)
-        });
-        for flag in flags.split_whitespace() {
-            let name = flag.trim_end_matches('=');
-            let argument = action.get_arguments().find(|argument| {
-                argument.get_long() == Some(name)
-                    || argument
-                        .get_short()
-                        .is_some_and(|short| short.to_string() == name)
-                    || argument
-                        .get_all_aliases()
-                        .unwrap_or_default()
-                        .contains(&name)
-            });
-            // A flag may have gained a value that only `=` can attach.
-            let takes_value = argument.map(|argument| {
-                let is_attached = argument.is_require_equals_set();
-                argument.get_action().takes_values() && (flag.ends_with('=') || !is_attached)
-            });
-            assert_eq!(takes_value, Some(flag.ends_with('=')), "{former}{flag}");
-        }
-    }
-}
-
-#[test]
 fn the_console_gets_all_of_its_arguments_and_the_requests_for_help() {
     for (typed, expected) in [
         ("sql --output csv x", "sql -- --output csv x"),
@@ -302,11 +213,11 @@ fn the_console_gets_all_of_its_arguments_and_the_requests_for_help() {
         ("help retention run", "retention -- run --help"),
         ("record show report", "record show report"),
     ] {
-        let argv = respelled(&format!("candor {typed}"));
+        let argv = words(&format!("candor {typed}"));
         assert!(super::try_parse(&argv).is_ok(), "{typed}");
         assert_eq!(
             crate::console::escape_arguments(&command(), argv),
-            respelled(&format!("candor {expected}"))
+            words(&format!("candor {expected}"))
         );
     }
 }

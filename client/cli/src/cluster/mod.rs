@@ -88,7 +88,7 @@ Example:
         #[arg(long, value_name = "FILE")]
         policy_out: Option<PathBuf>,
         /// Last checkpoint of a ledger that this one replaces. It is recorded in the genesis.
-        #[arg(long, alias = "former", value_name = "FILE", requires = "cause")]
+        #[arg(long, value_name = "FILE", requires = "cause")]
         previous_checkpoint: Option<PathBuf>,
         /// Reason why the previous ledger ended.
         #[arg(long, value_name = "TEXT", requires = "previous_checkpoint")]
@@ -115,7 +115,7 @@ Example:
         trust: Option<PathBuf>,
         /// Omit the `former` lines, which let the policy verify evidence from before the membership
         /// changes. Use it for a verifier that cannot read these lines.
-        #[arg(long, alias = "present-only", requires = "trust")]
+        #[arg(long, requires = "trust")]
         current_only: bool,
         /// Follow the recovery with this ID, although the members in the trusted policy did not sign
         /// it. Without the flag, the command prints the ID and fails: confirm it with the cluster's

@@ -85,7 +85,7 @@ fn render_deployment(trust: &Path) -> anyhow::Result<()> {
     }
 
     let mut init = Command::new(std::env::current_exe()?);
-    init.args(["init", "--folder"]).arg(deployment);
+    init.args(["ops", "init", "--folder"]).arg(deployment);
     let status = init.stdout(std::io::stderr()).status();
     ensure!(
         status.context("cannot run `candor ops init`")?.success(),

@@ -1,4 +1,4 @@
-//! Lets `candor verify` and `candor audit verify` read a backup.
+//! Lets `candor verify` read a backup.
 
 use std::path::Path;
 

@@ -20,7 +20,6 @@ pub(crate) enum Output {
     /// One JSON object, with stable keys and a `schema_version`.
     Json,
     /// Human-readable text.
-    #[value(alias = "text")]
     Table,
 }
 

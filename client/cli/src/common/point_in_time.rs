@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use candor_client::{Moment, PastLookup, PastOutcome, PastTrail, finish_reason};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
-use candor_ledger::rules::{Effective, Held};
+use candor_ledger::rules::{Effective, StoredResult};
 use candor_ledger::time::Micros;
 use serde_json::{Value, json};
 
@@ -170,7 +170,7 @@ fn describe_state(past: &PastTrail) -> String {
     }
 }
 
-fn stored_result(state: &Effective) -> Option<&Held> {
+fn stored_result(state: &Effective) -> Option<&StoredResult> {
     match state {
         Effective::Active(held) | Effective::Erased(held) | Effective::Expired(held) => Some(held),
         Effective::Absent | Effective::Revoked | Effective::Superseded(_) => None,

@@ -6,8 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use candor_ledger::signature::SigningKeys;
-use candor_node::cluster::keys::encrypted;
-use candor_node::keys::LOG_KEY_PATH;
+use candor_node::cluster::keys::{LOG_KEY_PATH, encrypted};
 
 use crate::common::secrets::{read_secret, write_secret};
 

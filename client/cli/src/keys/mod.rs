@@ -83,8 +83,6 @@ Examples:
         file: PathBuf,
     },
     #[cfg(feature = "server")]
-    Revoke(tokens::RevokeArgs),
-    #[cfg(feature = "server")]
     Rotate(Box<rotate::RotateArgs>),
     /// Show, rotate, register and retire a tenant's keys.
     #[command(subcommand)]
@@ -124,8 +122,6 @@ pub(crate) fn run(command: Command, output: Output) -> anyhow::Result<ExitCode> 
             out,
         } => install::encrypt(&file, &passphrase_file, &out)?,
         Command::ExportPublic { file } => export_public(&file)?,
-        #[cfg(feature = "server")]
-        Command::Revoke(args) => tokens::revoke(&args)?,
         #[cfg(feature = "server")]
         Command::Rotate(args) => return rotate::run(&args, output),
         Command::Tenant(command) => return tenant::run(command, output),

@@ -1,4 +1,4 @@
-//! Edits a node's token file, which sets each token's rights, expiry and rate limit.
+//! Adds to a node's token file, which sets each token's rights, expiry and rate limit.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
@@ -6,11 +6,11 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use candor_ledger::text;
-use candor_node::api::tokens::{is_line_of, name_line};
-use candor_node::principal::{Right, Tokens, new_token, token_line};
-use candor_storage::file::{AtomicWrite, sync_parent};
+use candor_node::api::principal::Right;
+use candor_node::api::tokens::{Tokens, name_line, new_token, token_line};
+use candor_storage::file::sync_parent;
 use clap::Args;
 
 use crate::common::admin::time_after;
@@ -18,7 +18,6 @@ use crate::common::duration;
 use crate::common::error::Usage;
 use crate::common::output::write_line;
 use crate::common::secrets::{fill_random, write_secret};
-use crate::common::session::read_text;
 
 /// Create a bearer token and add its hash to a token file.
 ///
@@ -58,26 +57,6 @@ pub(crate) struct TokenArgs {
     /// Write the token to this new file (mode 0600) instead of printing it.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-}
-
-/// Revoke tokens by removing them from a token file.
-///
-/// Running nodes reload a changed token file within a second or two. Run this on every node's file,
-/// or use `candor token revoke` to revoke on all nodes at once.
-#[derive(Args)]
-pub(crate) struct RevokeArgs {
-    /// Token file to edit.
-    #[arg(long)]
-    file: PathBuf,
-    /// Revoke every token and certificate name of this actor.
-    #[arg(long, required_unless_present = "token_file")]
-    actor: Option<String>,
-    /// Limit --actor to this tenant.
-    #[arg(long, requires = "actor")]
-    tenant: Option<String>,
-    /// Revoke the token in this file.
-    #[arg(long, value_name = "FILE", conflicts_with = "actor")]
-    token_file: Option<PathBuf>,
 }
 
 /// Creates a token, appends its hash to the token file, and writes the token to `--out` or prints
@@ -123,51 +102,6 @@ pub(super) fn create(args: &TokenArgs) -> anyhow::Result<()> {
         write_line(token.as_bytes())?;
         eprintln!("save this token now: it is not stored and cannot be shown again");
     }
-    Ok(())
-}
-
-/// Removes lines from a token file, and replaces the file atomically.
-pub(super) fn revoke(args: &RevokeArgs) -> anyhow::Result<()> {
-    let file = &args.file;
-    let token = args.token_file.as_deref().map(read_text).transpose()?;
-    let is_revoked = |line: &str| {
-        if let Some(token) = &token {
-            return is_line_of(line, token.trim());
-        }
-
-        let words: Vec<&str> = line.split_ascii_whitespace().collect();
-        let [credential, tenant, actor, ..] = words[..] else {
-            return false;
-        };
-        let is_tenant = args
-            .tenant
-            .as_deref()
-            .is_none_or(|selected| selected == tenant);
-        !credential.starts_with('#') && is_tenant && args.actor.as_deref() == Some(actor)
-    };
-
-    let text = read_text(file)?;
-    let (revoked, remaining): (Vec<&str>, Vec<&str>) =
-        text.lines().partition(|line| is_revoked(line));
-    if revoked.is_empty() {
-        bail!("`{}` has no matching token", file.display());
-    }
-
-    // Follow symlinks and keep the owner. Otherwise a node might be unable to read the new file and
-    // keep using the old tokens.
-    let file = &fs::canonicalize(file)?;
-    let metadata = fs::metadata(file)?;
-    let text: String = remaining.iter().flat_map(|line| [line, "\n"]).collect();
-    AtomicWrite::new(file)
-        .like(&metadata)
-        .write(text)
-        .with_context(|| format!("cannot write `{}`", file.display()))?;
-
-    eprintln!(
-        "revoked: removed {} of {} lines",
-        revoked.len(),
-        revoked.len() + remaining.len()
-    );
     Ok(())
 }
 

@@ -62,7 +62,7 @@ pub(crate) fn state_outcomes(args: &OutcomesArgs, output: Output) -> anyhow::Res
 
     session::block_on(async {
         let client = connect_as_approver(&args.connection).await?;
-        let actor = client.caller().await?.unwrap_or_default().actor;
+        let actor = client.whoami().await?.actor;
         ensure!(
             Box::pin(is_approver(&client, &actor)).await? != Some(false),
             "`{}` is not an approver, so nothing was recorded",

@@ -29,7 +29,7 @@ impl Trial {
         let Subject::Model(model) = subject else {
             bail!("only a model version can be approved");
         };
-        let actor = client.caller().await?.unwrap_or_default().actor;
+        let actor = client.whoami().await?.actor;
 
         let mut preview = Preview::new(model.clone(), mandate, artifact, &actor);
         for case in recent_cases(client, model).await? {

@@ -46,7 +46,7 @@ struct RecoverArgs {
     config: PathBuf,
     /// Make this node the only member. Entries that only the other nodes had are lost, and those
     /// nodes must never be started again.
-    #[arg(long, alias = "alone")]
+    #[arg(long)]
     force_new_cluster: bool,
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> anyhow::Result<ExitC
 }
 
 async fn recover(args: &RecoverArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let survivor = process::survivor(&args.config)?;
+    let survivor = process::open_survivor(&args.config)?;
     let size = survivor.size().0;
     let (term, index) = survivor.last();
     let others: Vec<u64> = survivor.others().iter().map(|node| node.0).collect();

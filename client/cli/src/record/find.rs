@@ -24,7 +24,7 @@ use crate::common::output::{Lines, Output};
 use crate::common::session::{self, Connection, LostKeys};
 use crate::common::time_zone::{self, format_time};
 
-/// The records that are examined for an ID that nodes up to 0.3.0 do not index.
+/// The records that are examined for an ID that no index has.
 const SCANNED_DEFAULT: usize = 100_000;
 
 /// Find records, newest first.

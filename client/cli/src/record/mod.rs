@@ -70,7 +70,7 @@ pub(crate) struct AddArgs {
     /// Set a field, such as `--field outcome=approved`. Repeatable. Names and versions are text,
     /// exactly as typed; elsewhere integers, `true` and `false` keep their type. Repeat `person` to
     /// name several persons.
-    #[arg(long = "field", alias = "say", value_name = "NAME=VALUE", value_parser = parse_pair)]
+    #[arg(long = "field", value_name = "NAME=VALUE", value_parser = parse_pair)]
     fields: Vec<(String, String)>,
     /// Attach a file as content with a role, such as `--content prompt=prompt.txt`. Repeatable.
     #[arg(long, value_name = "ROLE=FILE", value_parser = parse_pair)]

@@ -44,7 +44,7 @@ pub(crate) struct Arguments {
     /// Its last entry.
     last: Option<u64>,
     /// The records of this case, with its reviews and outcomes. It can be repeated.
-    #[arg(long, alias = "decision", group = "target")]
+    #[arg(long, group = "target")]
     id: Vec<String>,
     /// The decisions that only this call of a wrapped model has made. `candor record show` names it as `run`.
     #[arg(long, group = "target")]
@@ -147,11 +147,7 @@ fn retract_import(
     let (actor, counts) = session::block_on(async {
         let client = args.connection.client()?;
         let actor = Arguments::find_importer(&client, range).await?;
-        if client
-            .caller()
-            .await?
-            .is_some_and(|caller| caller.actor == actor)
-        {
+        if client.whoami().await?.actor == actor {
             warn_of_own_import(args)?;
         }
         let counts = args.retract(&client, &actor, range).await?;

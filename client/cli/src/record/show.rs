@@ -40,7 +40,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "FILE")]
     evidence: Option<PathBuf>,
     /// Also write the timeline as a self-contained, printable HTML page, which `candor verify` checks.
-    #[arg(long, alias = "page", value_name = "FILE")]
+    #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// Include the records' contents, with model calls as a conversation. The access is recorded in the ledger.
     #[arg(long)]

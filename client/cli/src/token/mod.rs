@@ -8,7 +8,7 @@ pub(crate) mod last_admin;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use candor_client::Caller;
 use candor_client::access::messages::{Token, TokenStatus};
 use candor_client::owner;
@@ -129,11 +129,7 @@ pub(crate) fn run(mut args: Arguments, output: Output) -> anyhow::Result<ExitCod
                 })
             }
             Command::Whoami { flags } => {
-                let caller = flags
-                    .client()?
-                    .caller()
-                    .await?
-                    .context("the node runs a release that cannot tell: upgrade it")?;
+                let caller = flags.client()?.whoami().await?;
                 output.print(describe::caller_json(&caller), || describe::caller(&caller))
             }
         }

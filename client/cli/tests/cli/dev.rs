@@ -245,7 +245,7 @@ fn check_watcher_cosigns_after_a_kill(serving: &mut Child, folder: &Path) {
         &format!(
             "{candor} cluster settle && {candor} record add loan-1 --field model=m && \
              {candor} evidence decision:loan-1 --wait-for-witness --out witnessed.json && \
-             {candor} audit verify witnessed.json --trust .candor-dev/witnessed.policy"
+             {candor} verify witnessed.json --trust .candor-dev/witnessed.policy"
         ),
     );
     let text = output_text(&verified);
@@ -391,7 +391,7 @@ fn audit_commands(installed: &Installed, folder: &Path) {
     fs::write(folder.join(".candor-dev/keyless.toml"), keyless).unwrap();
 
     let set = run(
-        "set output --model-name m --model-version 1 --prompt may-she? --hardware-class c \
+        "cache set output --model-name m --model-version 1 --prompt may-she? --hardware-class c \
          --decision D-1 --output json",
     );
     assert!(set.status.success(), "{}", output_text(&set));
@@ -435,7 +435,7 @@ fn audit_commands(installed: &Installed, folder: &Path) {
     let text = output_text(&run("auditlog decision:D-1"));
     assert!(text.contains(" WRITE ") && text.contains("VALID"), "{text}");
     let named = output_text(&run(
-        "set output --model-name m --model-version 1 --prompt p --hardware-class c --decision 模型",
+        "cache set output --model-name m --model-version 1 --prompt p --hardware-class c --decision 模型",
     ));
     let found = output_text(&run("record find --decision 模型"));
     assert!(found.contains("1 found"), "{named}{found}");
@@ -549,7 +549,7 @@ fn the_sample_survives_a_kill_is_governed_and_spares_a_cluster_in_use() {
         printed.contains(&format!("loaded {count} records")),
         "{count}: {printed}"
     );
-    candor("export --out export");
+    candor("prove range --out export");
 
     let audit = candor("audit mandates export --trust .candor-dev/policy");
     assert!(

@@ -7,7 +7,7 @@ use candor_client::{
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::time::Micros;
 use candor_local::Cluster;
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use candor_records::json::to_canonical;
 use candor_records::schema_of;
 use candor_records::settings::Section;
@@ -314,7 +314,8 @@ async fn a_case_that_an_earlier_gateway_merged_is_erased_up_to_its_fork() {
             .collect()
     };
 
-    let (left_out, _) = officer.report_candidates("c-7", false).await.unwrap();
+    let scope = candor_client::internal::person_scope(&officer, "c-7", false);
+    let left_out = scope.await.unwrap().candidates;
     assert_eq!(entries(left_out), [&seqs[1..2], &seqs[2..3], &seqs[3..]]);
     let merged = case("merged");
     let review = CandidateReview::default();

@@ -13,7 +13,7 @@ use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, Model, Subject};
 use candor_ledger::rules::{RULES_NEWEST, RULES_V2};
 use candor_local::{Cluster, Setup, WAIT_TIMEOUT};
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
@@ -256,7 +256,7 @@ async fn a_restore_does_not_repeat_an_erasure_under_a_hold_that_it_does_not_see_
     erase(&client, second).await.unwrap();
     cache(&client, "three", "sealed", HOUR).await;
 
-    let export = format!("export --out later --from {from} --config client.toml");
+    let export = format!("prove range --out later --from {from} --config client.toml");
     run(&root, &export);
     cluster.stop_all().await.unwrap();
 
@@ -265,7 +265,10 @@ async fn a_restore_does_not_repeat_an_erasure_under_a_hold_that_it_does_not_see_
     let text = run(&root, &format!("{restore} --folder node-{node}"));
     assert!(text.contains("because of a legal hold: 1"), "{text}");
     let config = format!("--config node-{node}.toml");
-    run(&root, &format!("node recover {config} --force-new-cluster"));
+    run(
+        &root,
+        &format!("ops node recover {config} --force-new-cluster"),
+    );
     cluster.start(node).await.unwrap();
     let deadline = Instant::now() + WAIT_TIMEOUT;
     while !cluster.log_text(node).contains("recovery is complete") {

@@ -61,7 +61,7 @@ async fn a_replay_outlives_the_leader_and_every_acknowledged_request_is_in_the_l
     let acked = || fs::read_to_string(path.join("acked")).unwrap_or_default();
 
     let replay = candor(&path)
-        .args(["replay", "--clients", "8", "--acked", "acked"])
+        .args(["cache", "replay", "--clients", "8", "--acked", "acked"])
         .args(["--output", "json"])
         .env("CANDOR_CONFIG", "client.toml")
         .stdout(log(&path, "replay.out"))

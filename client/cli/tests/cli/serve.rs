@@ -553,7 +553,7 @@ async fn a_ledger_grows_to_three_nodes_loses_the_first_and_verifies_its_first_ev
     let directory = folder.join("ledger");
     let [.., high, low] = std::process::id().to_be_bytes();
     let hosts = [71, 72, 73].map(|last| format!("127.{high}.{low}.{last}"));
-    let init = format!("init --from ledger {}", hosts.join(" "));
+    let init = format!("ops init --from ledger {}", hosts.join(" "));
 
     let (ledger, client) = open(&directory).await;
     let seq = record(&client, "loan-17").await.unwrap();
@@ -572,7 +572,7 @@ async fn a_ledger_grows_to_three_nodes_loses_the_first_and_verifies_its_first_ev
     let [first, _second, _third] = hosts.map(|host| {
         let config = format!("deployment/hosts/{host}/node/node.toml");
         let mut node = candor(folder);
-        node.args(["node", "--config", &config])
+        node.args(["ops", "node", "--config", &config])
             .env("CANDOR_NODE_FOLDER", folder.join(&host))
             .env("CANDOR_LISTEN_CLIENT", format!("{host}:7401"))
             .env("CANDOR_LISTEN_PEER", format!("{host}:7402"))
@@ -617,7 +617,7 @@ fn assert_a_rotation_ends_inherited_tokens_and_revives_no_revoked_one(folder: &P
     let revoked = ["applications/app.token", "tenant/token"];
     let before = revoked.map(read);
     revoke(revoked[0]);
-    let started = succeed(folder, "init --rotate-tokens start");
+    let started = succeed(folder, "ops init --rotate-tokens start");
     assert!(started.contains("no successors: owner, "), "{started}");
     assert!(
         started.contains("app.token` gets no successor"),
@@ -625,11 +625,11 @@ fn assert_a_rotation_ends_inherited_tokens_and_revives_no_revoked_one(folder: &P
     );
     let withdrawn = read("next-tokens/tenant/token");
     revoke(revoked[1]);
-    succeed(folder, "init --rotate-tokens switch");
-    succeed(folder, "init --rotate-tokens finish");
+    succeed(folder, "ops init --rotate-tokens switch");
+    succeed(folder, "ops init --rotate-tokens finish");
 
     assert_eq!(admins.map(count), [0, 1]);
     assert_eq!(revoked.map(read), before);
-    let line = candor_node::principal::token_line(withdrawn.trim(), "", "", &[]);
+    let line = candor_node::api::tokens::token_line(withdrawn.trim(), "", "", &[]);
     assert_eq!(count(line.trim()), 0);
 }

@@ -88,9 +88,9 @@ fn invalid_input_exits_with_2_and_is_named_in_the_error() {
     for (words, named) in [
         (vec!["fly"], "fly"),
         (vec!["completions", "cmd"], "cmd"),
-        (vec!["get", "--temprature", "1"], "--temprature"),
-        (vec!["set", "--ttl", "1", "-"], "--ttl"),
-        (vec!["set", "--ttl", "0s", "-"], "--ttl"),
+        (vec!["cache", "get", "--temprature", "1"], "--temprature"),
+        (vec!["cache", "set", "--ttl", "1", "-"], "--ttl"),
+        (vec!["cache", "set", "--ttl", "0s", "-"], "--ttl"),
         (with(&["set"], &["--param", "seed"]), "--param"),
         (with(&["set"], &["--temperature", "warm"]), "temperature"),
         (with(&["set"], &["--top-p", "1e99"]), "top_p"),
@@ -111,10 +111,17 @@ fn invalid_input_exits_with_2_and_is_named_in_the_error() {
             "finish_reason",
         ),
         (with(&["set"], &["--prompt-hash", "00"]), "--prompt"),
-        (vec!["set", "--model-name", "m"], "--model-version"),
-        (vec!["set", "--pattern", "fuzzy"], "--pattern"),
+        (vec!["cache", "set", "--model-name", "m"], "--model-version"),
+        (vec!["cache", "set", "--pattern", "fuzzy"], "--pattern"),
         (
-            vec!["set", "--pattern", "result-only", "--model-version", "1"],
+            vec![
+                "cache",
+                "set",
+                "--pattern",
+                "result-only",
+                "--model-version",
+                "1",
+            ],
             "--computation-type",
         ),
         (vec!["revoke", "abcdef01"], "--reason"),
@@ -146,21 +153,35 @@ fn invalid_input_exits_with_2_and_is_named_in_the_error() {
             vec!["evidence", "abcdef01", "--output", "mine"],
             "--out mine",
         ),
-        (vec!["export", "--output=mine"], "--out mine"),
+        (vec!["prove", "range", "--output=mine"], "--out mine"),
         (vec!["auditlog", "abcdef01", "--output", "a.txt"], "table"),
-        (vec!["export", "--from", "monday", "--out", "e"], "--from"),
-        (vec!["export", "--to", "2026-13-01", "--out", "e"], "--to"),
-        (vec!["replay", "--clients", "0"], "--clients"),
-        (vec!["replay", "--rate", "0"], "--rate"),
+        (
+            vec!["prove", "range", "--from", "monday", "--out", "e"],
+            "--from",
+        ),
+        (
+            vec!["prove", "range", "--to", "2026-13-01", "--out", "e"],
+            "--to",
+        ),
+        (vec!["cache", "replay", "--clients", "0"], "--clients"),
+        (vec!["cache", "replay", "--rate", "0"], "--rate"),
         (vec!["dev", "--nodes", "2"], "--nodes"),
         (vec!["dev", "--price-in", "1"], "--price-out"),
         (
             vec!["dev", "--price-in", "x", "--price-out", "1"],
             "--price-in",
         ),
-        (vec!["keys", "generate", "--out", "k"], "--origin"),
+        (vec!["ops", "keys", "generate", "--out", "k"], "--origin"),
         (
-            vec!["keys", "generate", "--purpose", "tenant", "--out", "k"],
+            vec![
+                "ops",
+                "keys",
+                "generate",
+                "--purpose",
+                "tenant",
+                "--out",
+                "k",
+            ],
             "--tenant",
         ),
         (
@@ -178,13 +199,14 @@ fn invalid_input_exits_with_2_and_is_named_in_the_error() {
         ),
         (
             vec![
-                "keys", "token", "--file", "t", "--tenant", "a b", "--actor", "c",
+                "ops", "keys", "token", "--file", "t", "--tenant", "a b", "--actor", "c",
             ],
             "--tenant",
         ),
         (
             vec![
-                "keys", "token", "--file", "t", "--tenant", "a", "--actor", "c", "--rights", "fly",
+                "ops", "keys", "token", "--file", "t", "--tenant", "a", "--actor", "c", "--rights",
+                "fly",
             ],
             "fly",
         ),
@@ -236,10 +258,10 @@ fn a_missing_or_invalid_file_exits_with_1_and_is_named_in_the_error() {
             ],
             "gone",
         ),
-        (vec!["node", "--config", "gone.toml"], "gone.toml"),
-        (vec!["config", "check", "odd.toml"], "colour"),
+        (vec!["ops", "node", "--config", "gone.toml"], "gone.toml"),
+        (vec!["ops", "config", "check", "odd.toml"], "colour"),
         (vec!["replay", "bad.jsonl"], "line 1"),
-        (vec!["keys", "export-public", "gone.key"], "gone.key"),
+        (vec!["ops", "keys", "export-public", "gone.key"], "gone.key"),
     ] {
         let output = candor(folder.path()).args(&words).output().unwrap();
         let text = output_text(&output);
@@ -255,7 +277,7 @@ fn a_missing_or_invalid_file_exits_with_1_and_is_named_in_the_error() {
     }
 
     let output = candor(folder.path())
-        .args(["get", "abcdef01", "--output", "json"])
+        .args(["cache", "get", "abcdef01", "--output", "json"])
         .output()
         .unwrap();
     let error: serde_json::Value = serde_json::from_slice(&output.stderr).unwrap();
@@ -294,7 +316,7 @@ fn completions_list_the_commands_and_are_valid_bash() {
 fn every_command_has_a_manual_page() {
     let folder = tempfile::tempdir().unwrap();
     let output = candor(folder.path())
-        .args(["man-pages", "man/man1"])
+        .args(["ops", "man-pages", "man/man1"])
         .output()
         .unwrap();
     assert!(output.status.success(), "{}", output_text(&output));
@@ -311,14 +333,14 @@ fn every_command_has_a_manual_page() {
 fn the_example_configuration_is_valid_and_an_invalid_edit_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let example = candor(folder.path())
-        .args(["config", "example"])
+        .args(["ops", "config", "example"])
         .output()
         .unwrap();
     fs::write(folder.path().join("node.toml"), &example.stdout).unwrap();
     fs::write(folder.path().join("tokens"), "").unwrap();
     let check = |name: &str| {
         candor(folder.path())
-            .args(["config", "check", name])
+            .args(["ops", "config", "check", name])
             .output()
             .unwrap()
     };
@@ -370,7 +392,7 @@ fn config_check_reads_referenced_files_and_compares_the_nodes() {
     write("key.toml", "[node]\nid = 1\n模型 = 2\n");
     write("word.toml", &node(1, 7401, "[log]\nformat = \"模型\"\n"));
     let check = |files: &[&str]| {
-        let words = ["config", "check"].iter().chain(files);
+        let words = ["ops", "config", "check"].iter().chain(files);
         candor(folder.path()).args(words).output().unwrap()
     };
     let valid = check(&["1.toml", "2.toml"]);
@@ -413,7 +435,7 @@ fn a_token_is_appended_to_a_file_without_a_final_newline_and_saved_with_mode_600
     let tokens = folder.path().join("tokens");
     let token_file = folder.path().join("a.token");
     let token = |out: &[&str]| {
-        let words = "keys token --file tokens --tenant acme --actor a".split(' ');
+        let words = "ops keys token --file tokens --tenant acme --actor a".split(' ');
         let output = candor(folder.path()).args(words).args(out).output();
         output.unwrap()
     };
@@ -468,7 +490,7 @@ fn a_secret_has_mode_600_and_is_never_overwritten_or_printed() {
     );
     assert!(!run(&generate).status.success(), "never overwritten");
 
-    let public = run(&["keys", "export-public", "log.key"]);
+    let public = run(&["ops", "keys", "export-public", "log.key"]);
     let line = String::from_utf8(public.stdout).unwrap();
     assert!(line.starts_with("keyset log.example/a 1 "), "{line}");
     assert_eq!(line.split_whitespace().count(), 6, "{line}");
@@ -495,53 +517,10 @@ fn a_secret_has_mode_600_and_is_never_overwritten_or_printed() {
     );
 
     fs::set_permissions(&key, fs::Permissions::from_mode(0o644)).unwrap();
-    let refused = run(&["keys", "export-public", "log.key"]);
+    let refused = run(&["ops", "keys", "export-public", "log.key"]);
     assert!(
         output_text(&refused).contains("mode 644"),
         "{}",
         output_text(&refused)
-    );
-}
-
-#[test]
-fn revoking_a_token_keeps_the_owner_and_mode_of_the_token_file() {
-    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
-    let temp_dir = tempfile::tempdir().unwrap();
-    let folder = temp_dir.path();
-    let run = |words: &str| {
-        let output = candor(folder).args(words.split(' ')).output().unwrap();
-        (output.status.success(), output_text(&output))
-    };
-    for actor in ["stays", "goes"] {
-        let created = run(&format!(
-            "keys token --file tokens --tenant acme --actor {actor}"
-        ));
-        assert!(created.0, "{}", created.1);
-    }
-
-    let file = folder.join("tokens");
-    fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
-    // Only root can change the owner. For other users it stays the same anyway.
-    let _ = chown(&file, Some(10_001), Some(10_001));
-    std::os::unix::fs::symlink("tokens", folder.join("linked")).unwrap();
-    let owned = || {
-        let metadata = fs::metadata(&file).unwrap();
-        (metadata.uid(), metadata.gid(), metadata.mode())
-    };
-    let before = owned();
-
-    assert!(run("keys revoke --file linked --actor goes").0);
-    assert_eq!(owned(), before);
-    let remaining = fs::read_to_string(&file).unwrap();
-    assert!(
-        remaining.contains(" stays ") && !remaining.contains(" goes "),
-        "{remaining}"
-    );
-
-    let again = run("keys revoke --file tokens --actor goes");
-    assert!(
-        !again.0 && again.1.contains("no matching token"),
-        "{}",
-        again.1
     );
 }

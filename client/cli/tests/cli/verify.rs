@@ -7,7 +7,7 @@ use std::process::Command;
 use candor_ledger::text::base64;
 use candor_ledger::tree::empty_root;
 use candor_local::Setup;
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use candor_test_support::sample::{ORIGIN, Sample};
 use serde_json::{Value, json};
 
@@ -37,7 +37,7 @@ fn expect(dir: &Path, arguments: &str, status: i32, part: &str) {
         command.args(arguments.split(' ')).output().unwrap()
     };
     let run = |format| run_with(candor(dir), format);
-    let text = run("--output=text");
+    let text = run("--output=table");
     let json = run("--output=json");
     let mut printed = output_text(&text);
     let is_common =

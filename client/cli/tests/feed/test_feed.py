@@ -85,11 +85,13 @@ class FeedTest(unittest.TestCase):
 
     def feed(self, *arguments, **options):
         once = ("--once", "--retry-for", f"{TIMEOUT_S}s")
-        return candor("feed", "--cursor", self.cursor, *once, *arguments, **AUDIT_ALL, **options)
+        return candor(
+            "ops", "feed", "--cursor", self.cursor, *once, *arguments, **AUDIT_ALL, **options
+        )
 
     def follow(self, *arguments):
         often = ("--poll-interval", "50ms", "--checkpoint-interval", "0s")
-        command = [PROGRAM, "feed", "--cursor", self.cursor, *often, *arguments]
+        command = [PROGRAM, "ops", "feed", "--cursor", self.cursor, *often, *arguments]
         with (self.dir / "log").open("a") as log:
             self.process = subprocess.Popen(
                 command, cwd=cluster.folder, env=ENVIRONMENT | AUDIT_ALL, stderr=log
@@ -200,7 +202,7 @@ class Otlp(FeedTest):
     def test_tls_uses_the_given_authority_and_a_client_certificate(self):
         certs, unrelated = self.dir / "certs", self.dir / "unrelated"
         for folder in (certs, unrelated):
-            candor("certs", "init", "--folder", folder, "logs=127.0.0.1")
+            candor("ops", "certs", "init", "--folder", folder, "logs=127.0.0.1")
         certificate, key = str(certs / "logs/node.crt"), str(certs / "logs/node.key")
         tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=certs / "ca.crt")
         tls.load_cert_chain(certificate, key)
@@ -212,7 +214,7 @@ class Otlp(FeedTest):
             "OTEL_EXPORTER_OTLP_CLIENT_KEY": key,
         }
         wrong = ("--cursor", self.cursor, "--otlp", receiver.url, "--otlp-ca", unrelated / "ca.crt")
-        result = candor("feed", *wrong, "--retry-for", "0s", status=1, **environment)
+        result = candor("ops", "feed", *wrong, "--retry-for", "0s", status=1, **environment)
         message = result.stderr
         self.assertIn("certificate", message)
         self.assertEqual(receiver.requests, [])
@@ -274,7 +276,7 @@ class Ledger(FeedTest):
         wait_for(lambda: out.exists() and '"checkpoint"' in out.read_text())
         self.assertIn("another feed is using", self.feed(status=1).stderr)
         out.rename(rotated)
-        candor("keys", "rotate", "--current", cluster.dir / "log.key", "--next", "next.key")
+        candor("ops", "keys", "rotate", "--current", cluster.dir / "log.key", "--next", "next.key")
         add_record("after-rotation")
         wait_for(lambda: out.exists() and "checkpoint" in out.read_text().partition("after-rot")[2])
         process.terminate()
@@ -290,13 +292,13 @@ class Ledger(FeedTest):
         self.verify(lines)
         self.assertNotIn("loan-", "".join(lines))
         entry = next(json.loads(line) for line in lines if "after-now" in line)
-        since = candor("feed", "--once", "--from", entry["time"], **AUDIT_ALL).stdout
+        since = candor("ops", "feed", "--once", "--from", entry["time"], **AUDIT_ALL).stdout
         _, first, *_ = map(json.loads, since.splitlines())
         self.assertEqual(first["time"], entry["time"])
 
     def test_other_tenants_entries_stop_the_feed_or_are_sent_as_hashes(self):
         # The access trail records this read, under a tenant of its own.
-        wait_for(lambda: '"_cluster"' in candor("feed", "--once", **AUDIT_ALL).stdout)
+        wait_for(lambda: '"_cluster"' in candor("ops", "feed", "--once", **AUDIT_ALL).stdout)
         arguments = (*self.otlp, "--config", cluster.dir / "client.toml")
         message = self.feed(*arguments, status=1).stderr
         self.assertRegex(message, f"entry {self.position()} is hidden.*--allow-hidden")

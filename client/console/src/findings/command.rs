@@ -120,8 +120,7 @@ pub(crate) async fn resolve(
     };
 
     let monitor = current_findings(replica, engine, folder).await?;
-    let caller = replica.client.caller().await?;
-    let actor = caller.map(|caller| caller.actor).unwrap_or_default();
+    let actor = replica.client.whoami().await?.actor;
     let drafts = closing_steps(&monitor.store(), ids, &actor, &draft, format)?;
 
     let results = steps::record(&replica.client, &drafts).await?;

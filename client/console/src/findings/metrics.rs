@@ -46,7 +46,7 @@ impl Monitor {
         let labels = |kind, state: Disposition| [label(kind), ("state", state.name().to_owned())];
 
         // Create every series, so that one without findings is exported as 0.
-        for &kind in Kind::KNOWN {
+        for &kind in Kind::ALL {
             drop(oldest.get_or_create(&[label(kind)]));
             for state in Disposition::ALL {
                 drop(counts.get_or_create(&labels(kind, state)));

@@ -325,10 +325,8 @@ impl Receipts {
 /// Returns the record's entry.
 async fn append(client: &Client, record: NewRecord) -> anyhow::Result<u64> {
     // Asking first keeps a denial for each attempt out of the access trail.
-    if let Some(caller) = client.caller().await?
-        && !caller.may("append")
-        && !caller.may("write")
-    {
+    let caller = client.whoami().await?;
+    if !caller.may("append") && !caller.may("write") {
         bail!(
             "the console's token lacks the right `append`: create one with `candor token create --rights audit,append`"
         );

@@ -299,7 +299,7 @@ impl WebhookTable {
                 .iter()
                 .map(|name| parse_kind(name))
                 .collect::<anyhow::Result<_>>()?,
-            None => Kind::KNOWN.into(),
+            None => Kind::ALL.into(),
         };
         ensure!(
             !kinds.is_empty(),

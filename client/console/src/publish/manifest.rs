@@ -86,7 +86,7 @@ impl Manifest {
         ensure!(
             snapshot.first.0 >= self.first_entry,
             "the published tables were pruned up to entry {}, but this replica was not: run \
-             `retention erase`, or choose another prefix with `--publish`",
+             `retention run`, or choose another prefix with `--publish`",
             self.first_entry
         );
         if snapshot.first.0 > self.first_entry {

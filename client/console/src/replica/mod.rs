@@ -404,11 +404,7 @@ impl Replica {
     /// Returns whether the client may read this replica's data, by fetching one entry of its
     /// tenant. The replica has all periods, so a token that is limited to one may not.
     pub(crate) async fn is_readable_by(&self, client: &Client) -> anyhow::Result<bool> {
-        if client
-            .caller()
-            .await?
-            .is_some_and(|caller| caller.period.is_some())
-        {
+        if client.whoami().await?.period.is_some() {
             return Ok(false);
         }
 

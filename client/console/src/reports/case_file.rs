@@ -99,7 +99,7 @@ impl<'a> CaseWriter<'a> {
             .request_period_proof(request.clone(), &index)
             .await
             .inspect_err(|error| tracing::warn!("cannot get a proof from the index: {error}"));
-        let Ok(Some(response)) = response else {
+        let Ok(response) = response else {
             return Ok(None);
         };
         request.min_size = 0;
@@ -298,7 +298,6 @@ impl<'a> CaseWriter<'a> {
             .client
             .request_period_proof(request, &self.index)
             .await?;
-        let response = response.context("the index is too old for a case file")?;
         let runs: Vec<_> = response.runs.iter().map(WireExcerpt::to_excerpt).collect();
         Ok(Completeness::excerpts(&runs))
     }

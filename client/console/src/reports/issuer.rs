@@ -20,7 +20,7 @@ pub(super) async fn describe(
 ) -> anyhow::Result<Issuer> {
     let organisation = settings.organisation();
     let mut issuer = Issuer::default();
-    issuer.author = client.caller().await?.map(|caller| caller.actor);
+    issuer.author = Some(client.whoami().await?.actor);
     if let (Some(name), Some(zone)) = (&organisation.time_zone, organisation.zone()) {
         issuer.zone = Some(LocalZone::new(name, &zone, until));
     }

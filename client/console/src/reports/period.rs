@@ -43,8 +43,6 @@ pub(super) enum PeriodProof {
         expiries: Vec<RunProof>,
     },
     Missing(Gap),
-    /// The service is too old to give excerpts.
-    Unsupported,
 }
 
 impl PeriodCases {
@@ -101,8 +99,7 @@ impl PeriodCases {
 
             let request = self.request(client.tenant(), min_size);
             let response = match client.request_period_proof(request.clone(), options).await {
-                Ok(Some(response)) => response,
-                Ok(None) => return Ok(PeriodProof::Unsupported),
+                Ok(response) => response,
                 Err(error) => {
                     tracing::warn!("cannot get a proof from the index: {error}");
                     // The request is valid, so it is refused only for the size of its answer.

@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use candor_client::{
-    Client, Connection, Error, ErrorCode, IndexOptions, IndexProofs, VerifiedCheckpoint,
-};
+use candor_client::{Client, Connection, Error, IndexOptions, IndexProofs, VerifiedCheckpoint};
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
@@ -76,19 +74,15 @@ impl ProofBasis {
             seal_before,
         } = period_markers(sources, scope).await?;
         if let (Some(cases), Some(Seq(0))) = (cases, events_after) {
-            match cases.prove(client, &options).await? {
+            return match cases.prove(client, &options).await? {
                 PeriodProof::Excerpts {
                     last,
                     runs,
                     fetched,
                     expiries,
-                } => {
-                    return Self::from_excerpts(client, scope, last, &runs, expiries, fetched)
-                        .await;
-                }
-                PeriodProof::Missing(gap) => return without_proof(gap),
-                PeriodProof::Unsupported => {}
-            }
+                } => Self::from_excerpts(client, scope, last, &runs, expiries, fetched).await,
+                PeriodProof::Missing(gap) => without_proof(gap),
+            };
         }
 
         let IndexProofs {
@@ -200,18 +194,9 @@ async fn request_proofs(
     let entries = Seq(0)..=Seq(u64::MAX);
     let concealed: Vec<_> = names.iter().map(conceal).collect();
 
-    match client
+    client
         .request_proofs((&concealed, groups), &entries, options)
         .await
-    {
-        // A service of 0.1.0 takes a name only as it is.
-        Err(error) if error.error_code() == Some(ErrorCode::InvalidField) && concealed != names => {
-            client
-                .request_proofs((&names, groups), &entries, options)
-                .await
-        }
-        proofs => proofs,
-    }
 }
 
 /// The entries that the proof for a period refers to.

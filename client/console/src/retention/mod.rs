@@ -38,9 +38,6 @@ use examined::{ExaminedSegments, contents_filter};
 /// The name of the rules file in the console's directory.
 pub(crate) const FILE: &str = "retention.toml";
 
-/// An example rules file.
-pub(crate) const EXAMPLE: &str = include_str!("example.toml");
-
 /// The decision ID under which removals are recorded in the ledger.
 const CASE: &str = "retention";
 

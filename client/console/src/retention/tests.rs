@@ -12,7 +12,7 @@ use super::expiry::recorder::Recorder as _;
 use super::forecast::Forecast;
 use super::minimums::Minimums;
 use super::schedule::{Run, Schedule, ScheduleState};
-use super::{EXAMPLE, FILE, Rules, early};
+use super::{FILE, Rules, early};
 use crate::reports::{ReportArgs, Sources};
 use crate::sql::Engine;
 use crate::testing::{Ledger, assert_contains, error_text, rows, tables, with_ledger};
@@ -130,8 +130,9 @@ fn held_contents_are_marked_erased_ones_are_not_due_and_bad_rules_are_refused() 
             ledger.write(FILE, text);
             Forecast::compute(&Rules::read(ledger.folder())?, &tables).await
         };
+        let example = include_str!("example.toml");
         let mistyped = "[[rule]]\npreset = 'nhs'\nwhere = \"category = 'laon'\"";
-        let found = forecast(&format!("\u{feff}{EXAMPLE}\r\n{mistyped}"))
+        let found = forecast(&format!("\u{feff}{example}\r\n{mistyped}"))
             .await
             .unwrap();
         assert_eq!(

@@ -195,7 +195,7 @@ pub(crate) async fn confirm_retention(
     );
 
     let roles = Box::pin(client.roles()).await?;
-    let caller = client.caller().await?.unwrap_or_default();
+    let caller = client.whoami().await?;
     ensure!(
         roles.first_name(&caller.actor, NOW) != roles.first_name(&version.actor, NOW),
         "`{author}` saved these settings, so another administrator must confirm them"

@@ -18,7 +18,6 @@ use parquet::arrow::ArrowWriter;
 
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum Format {
-    #[value(alias = "text")]
     Table,
     /// CSV. Text that a spreadsheet would treat as a formula is escaped.
     Csv,

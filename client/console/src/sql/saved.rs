@@ -6,7 +6,6 @@ use std::fmt::{self, Write as _};
 use anyhow::{Context as _, bail};
 use candor_client::Client;
 use candor_ledger::time::Micros;
-use datafusion::arrow::array::RecordBatch;
 use serde_json::json;
 
 use super::output::Format;
@@ -201,24 +200,6 @@ impl SavedQuery {
             Ok((name.to_owned(), value))
         };
         self.parameters().map(bind).collect()
-    }
-
-    /// Moves the columns that this query did not have at first to the end, because programs read
-    /// CSV by position.
-    pub(crate) fn in_csv_order(&self, batches: &[RecordBatch]) -> anyhow::Result<Vec<RecordBatch>> {
-        let generation = |column: &str| match (self.name, column) {
-            ("anomalies", "median_confidence" | "median_latency_ms" | "model_version") => 3,
-            (_, "due" | "overdue") => 2,
-            (_, "as_stated" | "late" | "occurred" | "stated_by")
-            | ("without-approval", "calls") => 1,
-            _ => 0,
-        };
-        let reorder = |batch: &RecordBatch| {
-            let mut columns: Vec<_> = (0..batch.num_columns()).collect();
-            columns.sort_by_key(|column| generation(batch.schema_ref().field(*column).name()));
-            batch.project(&columns)
-        };
-        Ok(batches.iter().map(reorder).collect::<Result<_, _>>()?)
     }
 
     fn header_lines(&self) -> impl Iterator<Item = &'static str> {

@@ -159,7 +159,7 @@ pub(crate) async fn query(
         }
         notes.push(as_of(manifest)?);
         for batch in &rows {
-            batches.push(present(batch, manifest, &request)?);
+            batches.push(present(batch, manifest)?);
         }
     }
 
@@ -225,20 +225,13 @@ fn finds_persons(client: &Client, own_sample: &[String], ledger: &Manifest) -> b
 }
 
 /// Gives the rows the console's form, followed by the columns that lead to their proof.
-fn present(
-    rows: &RecordBatch,
-    ledger: &Manifest,
-    request: &Request,
-) -> anyhow::Result<RecordBatch> {
+fn present(rows: &RecordBatch, ledger: &Manifest) -> anyhow::Result<RecordBatch> {
     let last = rows.num_columns().checked_sub(1);
     let last = last.context("Trino returned no columns")?;
     let seqs = Arc::clone(rows.column(last));
 
     let positions: Vec<_> = (0..last).collect();
-    let mut own = vec![with_typed_names(&rows.project(&positions)?)?];
-    if matches!(request.format, Format::Csv) {
-        own = request.query.in_csv_order(&own)?;
-    }
+    let own = [with_typed_names(&rows.project(&positions)?)?];
 
     let mut columns = Vec::new();
     for batch in &own {

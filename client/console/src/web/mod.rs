@@ -229,7 +229,6 @@ fn pages(console: &Arc<Console>) -> Router {
         .merge(models::routes())
         .merge(people::routes())
         .merge(tasks::routes())
-        .merge(page::navigation::redirects())
         .route("/style.css", get(style))
         .fallback(not_found)
         .layer(from_fn(page::origin::refuse_foreign))

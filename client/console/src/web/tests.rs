@@ -17,42 +17,12 @@ use crate::totals;
 use browser::Browser;
 
 #[test]
-fn former_routes_and_the_order_of_csv_columns_stay() {
+fn a_formula_in_a_csv_download_stays_text() {
     with_ledger(async |ledger| {
         ledger.add(json!({"id": "model:m/1", "kind": "model", "event": "=deployed"}));
         let user = Browser::new(&ledger).await.signed_in().await;
-        for (former, current) in [
-            ("/questions", "/queries"),
-            ("/questions/model-changes", "/queries/model-changes"),
-            (
-                "/questions/model-changes?format=csv",
-                "/queries/model-changes?format=csv",
-            ),
-            ("/sheets/calls", "/dashboards/calls"),
-        ] {
-            let former = user.get(former).await;
-            let current = user.get(current).await;
-            assert_eq!((former.status, former.html), (200, current.html));
-        }
-
-        for (former, current) in [
-            ("/sheets/cache", "/cache"),
-            ("/savings?range=7d", "/cache?range=7d#savings"),
-            ("/dashboards/models", "/models"),
-            (
-                "/drill?until=2030-01-01",
-                "/integrity?until=2030-01-01#drill",
-            ),
-        ] {
-            assert_eq!(user.get(former).await.header("location"), current);
-        }
-
         let csv = user.get("/queries/model-changes?format=csv").await;
-        csv.expect(
-            200,
-            "time,model,model_version,event,actor,occurred,late,stated_by\n",
-        );
-        csv.expect(200, ",m,1,'=deployed,service,");
+        csv.expect(200, ",'=deployed,");
     });
 }
 

@@ -151,7 +151,7 @@ impl Index {
             if self.actor.is_none() {
                 // The register says how to spell persons.
                 self.client.register().await?;
-                self.actor = self.client.caller().await?.map(|caller| caller.actor);
+                self.actor = Some(self.client.whoami().await?.actor);
             }
             if must_be_current {
                 self.client.read_barrier().await?;

@@ -1,7 +1,7 @@
 //! Converts the `StandardLoggingPayload` objects that `LiteLLM`'s `generic_api` callback sends, one
 //! per call.
 
-use candor_records::parse_time;
+use candor_records::legacy::parse_time;
 use candor_records::schema::{CaptureMethod, RecordKind, Status};
 use serde_json::{Map, Value, json};
 

@@ -24,7 +24,7 @@ const MAX_LIMIT: u32 = 500;
 
 /// The time after which a search that finds little returns what it has, with a cursor.
 const SEARCH_TIME: Duration = Duration::from_secs(2);
-/// The records that one request examines for an ID that nodes up to 0.3.0 do not index.
+/// The records that one request examines for an ID that no index has.
 const SCANNED_MAX: usize = 10_000;
 
 pub(super) fn operation() -> ApiOperation {

@@ -85,13 +85,12 @@ impl CallOrigin {
 /// Builds a stand-in for a prompt's record, which is only compared with erasures.
 fn owner(subject: Subject, persons: Vec<String>, occurred: Micros) -> WaitingRecord {
     let fields = non_null_fields(record_fields! { PERSON: persons::to_value(persons) });
-    let record = NewRecord {
+    let record = NewRecord::exact(
         subject,
-        kind: PROMPT.to_owned(),
-        schema: String::new(),
-        record: candor_records::json::to_canonical(&fields),
-        contents: Vec::new(),
-    };
+        PROMPT,
+        "",
+        candor_records::json::to_canonical(&fields),
+    );
     WaitingRecord::new(&record, occurred)
 }
 

@@ -232,18 +232,6 @@ impl Journal {
         }
     }
 
-    /// The former name of `read_backlog`.
-    #[doc(hidden)]
-    pub fn left_in(folder: &Path) -> io::Result<Backlog> {
-        Self::read_backlog(folder)
-    }
-
-    /// The former name of `backlog`.
-    #[doc(hidden)]
-    pub fn left(&self) -> Backlog {
-        self.backlog()
-    }
-
     /// Counts the finished calls and ingested batches that are not yet in the ledger.
     pub fn pending_count(&self) -> usize {
         let state = locked(&self.state);

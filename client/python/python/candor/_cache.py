@@ -52,7 +52,7 @@ class Retirement:
 
     recorded: Recorded
     ended: int | None
-    """The number of cached results that it ended, unless the nodes are too old to count."""
+    """The number of cached results that it ended, unless the token may not count them."""
     alternatives: dict[str, int]
     """If it ended none: the versions that have results, each with their number."""
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from typing import Any, TypeVar, cast
 
-from candor._aliases import keyword_alias
 from candor._arguments import Arguments
 from candor._cache import AsyncCache, Cache, to_target
 from candor._candor import AuditTrail, Draft, Recorded, SearchPage
@@ -84,7 +83,6 @@ class Client(Cache):
             self._connection.evidence(to_target(subject), wait_for_witness, contents, entry)
         )
 
-    @keyword_alias("says", "fields")
     def add(
         self,
         subject: Identifier,
@@ -441,7 +439,6 @@ class AsyncClient(AsyncCache):
         call = self._connection.evidence(to_target(subject), wait_for_witness, contents, entry)
         return _to_evidence(await call)
 
-    @keyword_alias("says", "fields")
     async def add(
         self,
         subject: Identifier,

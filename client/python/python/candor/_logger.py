@@ -14,7 +14,6 @@ from datetime import datetime, timezone
 from typing import Any, TypeVar, overload
 
 from candor import _recent
-from candor._aliases import keyword_alias
 from candor._buffered import BufferedClient
 from candor._candor import Connection, Recorded
 from candor._capture import Capture, check_fields
@@ -118,7 +117,6 @@ class AIAuditLogger(Recorder):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    @keyword_alias("keep_input", "store_input")
     def log_decision(
         self,
         trace_id: Identifier,
@@ -429,9 +427,7 @@ class AIAuditLogger(Recorder):
             self.buffer.add_all([record], deduplicate=deduplicate)
             plain = record.fields.get("input_hash")
             return None if plain is None else self.client._connection.recorded_input_hash(plain)
-        # Subclasses and test doubles that were written for earlier releases lack the keyword.
-        options = {"deduplicate": True} if deduplicate else {}
-        (outcome,) = self.client.add_all([record], sealed=False, **options)
+        (outcome,) = self.client.add_all([record], sealed=False, deduplicate=deduplicate)
         if isinstance(outcome, CandorError):
             raise outcome
         return outcome.fields.get("input_hash") if isinstance(outcome, Recorded) else None

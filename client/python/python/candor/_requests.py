@@ -13,7 +13,6 @@ from datetime import date, datetime, timedelta, timezone
 from typing import Any, TypeAlias
 from uuid import UUID
 
-from candor._aliases import keyword_alias
 from candor._candor import Connection, Draft, Fields
 from candor._values import as_mapping, encode, encode_plain, invalid, simplify, to_identifier
 from candor._warnings import check_names, check_subject, warn
@@ -63,15 +62,6 @@ class Record:
     """The schema to validate against. Defaults to `candor.<kind>/1`."""
     contents: Mapping[str, str | bytes] = field(default_factory=dict)
     """Text or bytes by role, such as `prompt`. They are stored encrypted and can be erased."""
-
-    def __setstate__(self, state: dict[str, Any]) -> None:
-        """Also loads pickles from the first release, in which `fields` was named `says`."""
-        vars(self).update({"fields" if key == "says" else key: state[key] for key in state})
-
-
-# `says` is the former name of `fields`.
-Record.__init__ = keyword_alias("says", "fields")(Record.__init__)  # type: ignore[method-assign]
-Record.says = property(lambda record: record.fields)  # type: ignore[attr-defined]
 
 
 def request_fields(

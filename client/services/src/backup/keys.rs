@@ -28,8 +28,6 @@ use zeroize::Zeroizing;
 use super::damage::catch_damage;
 use super::directory::{DirectoryId, Writer};
 use super::history::is_change;
-#[doc(hidden)]
-pub use super::key_files::require_intact_keys as require_intact;
 use super::key_files::{COPIES, FOLDER, checksum, is_damaged, list};
 use super::location::{Location, digest};
 

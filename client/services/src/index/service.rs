@@ -17,7 +17,7 @@ use candor_client::index_wire::{
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{
     By, Cover, Group, IndexError, Leaf, MATCHES_MAX, NAMES_MAX_V2, Name, ProvedExpiries,
-    ProvedRegister, Run, is_indexed,
+    ProvedRegister, is_indexed,
 };
 use candor_ledger::verify::quoted;
 use candor_proto::ErrorCode;
@@ -108,7 +108,6 @@ async fn prove(
         );
         return Err(Status::invalid_argument(message));
     }
-    require_readable_runs(&cover, &request, to)?;
 
     let permit = PROOFS.acquire().await;
     let permit = Arc::new(permit.expect("invariant: the semaphore is never closed"));
@@ -159,18 +158,6 @@ async fn prove(
     let mut response = Response::new(proof);
     response.extensions_mut().insert(Permit { _held: permit });
     Ok(response)
-}
-
-/// Refuses an earlier client if its proof needs a run that it would take for a false one.
-fn require_readable_runs(cover: &Cover, request: &ProveRequest, to: u64) -> Result<(), Status> {
-    let is_needed = |run: &Run| request.register || (run.from.0 <= to && request.from <= run.to.0);
-    if request.knows_expiry || !cover.runs().any(|run| run.expired > 0 && is_needed(run)) {
-        return Ok(());
-    }
-
-    let message = "entries of this ledger have expired, perhaps another tenant's: upgrade the client \
-         to get proofs";
-    Err(Status::failed_precondition(message))
 }
 
 fn has_expired(cover: &Cover) -> bool {
@@ -268,7 +255,7 @@ async fn authenticate<'a>(indexer: &Indexer, headers: &'a MetadataMap) -> Result
         .caller_as(Some(token))
         .await
         .map_err(|error| token_status(&error))?;
-    if caller.is_some_and(|caller| caller.period.is_some()) {
+    if caller.period.is_some() {
         let message = "the index spans the whole ledger, and this token is limited to a period";
         return Err(Status::permission_denied(message));
     }

@@ -188,7 +188,7 @@ impl ContentReader {
         }
 
         if failed != record
-            && let Error::Rejected { message, .. } = &mut error
+            && let Error::Rejected { message, .. } | Error::Erased { message } = &mut error
         {
             *message = format!("entry {record} repeats a part of entry {failed}: {message}");
         }

@@ -97,10 +97,7 @@ pub(crate) async fn recipients(
     trail: &AuditTrail,
     output: [u8; 32],
 ) -> Result<Vec<(Link, Entry)>, Error> {
-    let calls = match client.calls_of_output(trail, output).await {
-        Err(error) if error.is_unimplemented() => Vec::new(),
-        calls => calls?,
-    };
+    let calls = client.calls_of_output(trail, output).await?;
 
     let link = |call: Record<'_>| match call.get(field::CAPTURE) {
         _ if !call.body.content.contains_key(role::ANSWER) => Link::Recipient,

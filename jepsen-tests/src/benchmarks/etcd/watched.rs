@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use candor_local::{WAIT_TIMEOUT, http};
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 
 use crate::harness::{Cluster, Setup};
 

@@ -292,7 +292,7 @@ impl Test {
     /// Grows the ledger to just before the rollover, and saves an image of the disk.
     async fn grow(&mut self, clients: &[Client]) -> anyhow::Result<Base> {
         let client = clients.first().context("there is no client")?;
-        let until = candor_node::store::ENTRIES_PER_FILE - BEFORE_ROLL;
+        let until = candor_node::data::store::ENTRIES_PER_FILE - BEFORE_ROLL;
         let leader = self.cluster.leader().await?;
         let mut acknowledged = Vec::new();
         for call in 0.. {

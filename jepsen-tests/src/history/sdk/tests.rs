@@ -307,7 +307,7 @@ fn a_lookup_refers_to_its_own_entry() {
         panic!("{entry:?}")
     };
 
-    let missed = Missed {
+    let missed = CacheMiss {
         seq: entry.seq,
         reason: miss.reason.clone(),
         entry: entry.clone(),

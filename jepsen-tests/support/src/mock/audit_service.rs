@@ -2,7 +2,7 @@
 
 use candor_ledger::entry::{Subject, Verdict};
 use candor_ledger::ids::TreeSize;
-use candor_ledger::rules::{self, Answer, Operation};
+use candor_ledger::rules::{self, Operation};
 use candor_proto::ErrorCode;
 use candor_proto::audit_v1::audit_service_server::AuditService;
 use candor_proto::audit_v1::{self as audit, CheckpointProof};
@@ -39,7 +39,7 @@ impl AuditService for Node {
             cluster.change("attest", &rpc.request_id, &subject, operation, wait)?;
 
         let refused = match answered.answer {
-            Answer::Attested => None,
+            rules::Response::Attested => None,
             other => Some(refusal_to_proto(other)),
         };
         Ok(Response::new(audit::AttestResponse {

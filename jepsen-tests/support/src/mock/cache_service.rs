@@ -6,7 +6,7 @@ use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Model, Subject};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::RequestId;
-use candor_ledger::rules::{self, Answer, Operation, Outcome, Request};
+use candor_ledger::rules::{self, Operation, Outcome, Request};
 use candor_proto::audit_v1::{self as audit, Acknowledgement};
 use candor_proto::cache_v1::cache_service_server::CacheService;
 use candor_proto::{cache_v1 as cache, header, timestamp};
@@ -120,7 +120,7 @@ impl CacheService for Node {
             cluster.change("supersede", &rpc.request_id, &subject, operation, wait)?;
 
         let outcome = match answered.answer {
-            Answer::Superseded { version } => {
+            rules::Response::Superseded { version } => {
                 cache::supersede_response::Outcome::Superseded(cache::Superseded {
                     version,
                     successor: rpc.successor,
@@ -150,7 +150,7 @@ impl CacheService for Node {
             cluster.change("revoke", &rpc.request_id, &subject, operation, wait)?;
 
         let outcome = match answered.answer {
-            Answer::Revoked { version } => {
+            rules::Response::Revoked { version } => {
                 cache::revoke_response::Outcome::Revoked(cache::Revoked {
                     version,
                     output_hash: rpc.output_hash,
@@ -180,7 +180,7 @@ impl CacheService for Node {
             cluster.change("reinstate", &rpc.request_id, &subject, operation, wait)?;
 
         let outcome = match answered.answer {
-            Answer::Reinstated { version, .. } => {
+            rules::Response::Reinstated { version, .. } => {
                 cache::reinstate_response::Outcome::Reinstated(cache::Reinstated {
                     version,
                     output_hash: rpc.output_hash,
@@ -226,7 +226,7 @@ impl CacheService for Node {
         )?;
 
         let outcome = match answered.answer {
-            Answer::ModelSuperseded => {
+            rules::Response::ModelSuperseded => {
                 cache::supersede_model_response::Outcome::Superseded(cache::ModelSuperseded {
                     from: Some(from),
                     to: Some(to),
@@ -339,7 +339,7 @@ impl MockCluster {
             self.change("set", &item.request_id, &subject, operation, wait)?;
 
         let outcome = match answered.answer {
-            Answer::Written {
+            rules::Response::Written {
                 version,
                 renewed,
                 deadline,
@@ -348,7 +348,7 @@ impl MockCluster {
                 renewed,
                 expires: Some(timestamp(deadline.0)),
             }),
-            Answer::Conflict {
+            rules::Response::Conflict {
                 held,
                 offered,
                 version,

@@ -3,9 +3,9 @@
 use candor_client::Metadata;
 use candor_ledger::decimal::Decimal;
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::{MissReason, SemanticMatch, State};
+use candor_ledger::entry::{MissReason, SemanticMatch, SubjectState};
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields, ResultOnlyFields};
-use candor_ledger::rules::{self, Answer};
+use candor_ledger::rules::{self, Response};
 use candor_proto::{audit_v1 as audit, cache_v1 as cache};
 use tonic::Status;
 use tonic_types::StatusExt;
@@ -78,18 +78,18 @@ pub(super) fn miss_to_proto(reason: &MissReason) -> cache::Miss {
     }
 }
 
-pub(super) fn refusal_to_proto(answer: Answer) -> audit::Refused {
-    let Answer::Refused { state, refusal } = answer else {
+pub(super) fn refusal_to_proto(answer: Response) -> audit::Refused {
+    let Response::Refused { state, refusal } = answer else {
         panic!("no refusal: {answer:?}")
     };
 
     let state = match state {
-        State::Absent => audit::ResultState::Absent,
-        State::Active => audit::ResultState::Active,
-        State::Erased => audit::ResultState::Erased,
-        State::Expired => audit::ResultState::Expired,
-        State::Revoked => audit::ResultState::Revoked,
-        State::Superseded => audit::ResultState::Superseded,
+        SubjectState::Absent => audit::ResultState::Absent,
+        SubjectState::Active => audit::ResultState::Active,
+        SubjectState::Erased => audit::ResultState::Erased,
+        SubjectState::Expired => audit::ResultState::Expired,
+        SubjectState::Revoked => audit::ResultState::Revoked,
+        SubjectState::Superseded => audit::ResultState::Superseded,
     };
     audit::Refused {
         reason: refusal.code().to_owned(),

@@ -29,6 +29,7 @@ mod access_service;
 mod audit_service;
 mod cache_service;
 mod convert;
+mod other_services;
 mod point_in_time;
 mod record_service;
 mod requests;

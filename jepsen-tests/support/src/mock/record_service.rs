@@ -1,9 +1,11 @@
-//! The mock cluster's record service, which searches by one decision or one trace.
+//! The mock cluster's record services, which search by one decision or one trace.
 
 use candor_ledger::entry::Body;
 use candor_ledger::rules::{self, Index};
 use candor_proto::record_v1 as wire;
+use candor_proto::record_v1::read_service_server::ReadService;
 use candor_proto::record_v1::record_service_server::RecordService;
+use candor_proto::record_v1::search_service_server::SearchService;
 use tonic::{Request as Rpc, Response, Status};
 
 use super::service::Node;
@@ -59,6 +61,46 @@ impl RecordService for Node {
         &self,
         _: Rpc<wire::EraseRequest>,
     ) -> Result<Response<wire::EraseResponse>, Status> {
+        Err(Status::unimplemented("the mock only searches"))
+    }
+}
+
+#[tonic::async_trait]
+impl SearchService for Node {
+    async fn batch_find(
+        &self,
+        rpc: Rpc<wire::BatchFindRequest>,
+    ) -> Result<Response<wire::BatchFindResponse>, Status> {
+        let rpc = rpc.into_inner();
+        let mut response = wire::BatchFindResponse::default();
+        for mut search in rpc.searches {
+            search.known_size = rpc.known_size;
+            let page = self.find(Rpc::new(search)).await?.into_inner();
+            response.checkpoint = page.checkpoint;
+            response.results.push(wire::FindResult {
+                entries: page.entries,
+                next_page_token: page.next_page_token,
+            });
+        }
+        Ok(Response::new(response))
+    }
+}
+
+#[tonic::async_trait]
+impl ReadService for Node {
+    async fn search(
+        &self,
+        rpc: Rpc<wire::SearchRequest>,
+    ) -> Result<Response<wire::SearchResponse>, Status> {
+        let search = rpc.into_inner().find.unwrap_or_default();
+        let page = self.find(Rpc::new(search)).await?.into_inner();
+        Ok(Response::new(wire::SearchResponse { page: Some(page) }))
+    }
+
+    async fn batch_read(
+        &self,
+        _: Rpc<wire::BatchReadRequest>,
+    ) -> Result<Response<wire::BatchReadResponse>, Status> {
         Err(Status::unimplemented("the mock only searches"))
     }
 }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::RequestId;
-use candor_ledger::rules::{Answered, Operation, Outcome, Request};
+use candor_ledger::rules::{Operation, Outcome, RecordedResponse, Request};
 use candor_proto::audit_v1::{Acknowledgement, CheckpointProof, Recorded};
 use candor_proto::{ErrorCode, error_domain, error_metadata, timestamp};
 use tonic::Status;
@@ -100,7 +100,7 @@ impl MockCluster {
         subject: &Subject,
         operation: Operation,
         (wait_for, known): (Acknowledgement, u64),
-    ) -> Result<(Answered, Recorded, Option<CheckpointProof>), Status> {
+    ) -> Result<(RecordedResponse, Recorded, Option<CheckpointProof>), Status> {
         let request = Request {
             tenant: TENANT.to_owned(),
             actor: ACTOR.to_owned(),

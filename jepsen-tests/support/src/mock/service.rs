@@ -6,7 +6,12 @@ use std::sync::atomic::AtomicUsize;
 use candor_proto::access_v1::access_service_server::AccessServiceServer;
 use candor_proto::audit_v1::audit_service_server::AuditServiceServer;
 use candor_proto::cache_v1::cache_service_server::CacheServiceServer;
+use candor_proto::record_v1::gateway_service_server::GatewayServiceServer;
+use candor_proto::record_v1::issue_service_server::IssueServiceServer;
+use candor_proto::record_v1::read_service_server::ReadServiceServer;
 use candor_proto::record_v1::record_service_server::RecordServiceServer;
+use candor_proto::record_v1::search_service_server::SearchServiceServer;
+use candor_proto::record_v1::tenant_service_server::TenantServiceServer;
 use tokio_stream::wrappers::TcpListenerStream;
 
 use super::Shared;
@@ -39,23 +44,20 @@ async fn serve_node(cluster: &Shared, follower: Option<Follower>) -> String {
         follower,
     })
     .max_decoding_message_size(MESSAGE_LEN_MAX);
-    let audit = AuditServiceServer::new(Node {
+    let node = || Node {
         cluster: cluster.clone(),
         follower: None,
-    });
-    let records = RecordServiceServer::new(Node {
-        cluster: cluster.clone(),
-        follower: None,
-    });
-    let access = AccessServiceServer::new(Node {
-        cluster: cluster.clone(),
-        follower: None,
-    });
+    };
     let server = tonic::transport::Server::builder()
-        .add_service(access)
         .add_service(cache)
-        .add_service(audit)
-        .add_service(records);
+        .add_service(AccessServiceServer::new(node()))
+        .add_service(AuditServiceServer::new(node()))
+        .add_service(GatewayServiceServer::new(node()))
+        .add_service(IssueServiceServer::new(node()))
+        .add_service(ReadServiceServer::new(node()))
+        .add_service(RecordServiceServer::new(node()))
+        .add_service(SearchServiceServer::new(node()))
+        .add_service(TenantServiceServer::new(node()));
 
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
     format!("http://{address}")

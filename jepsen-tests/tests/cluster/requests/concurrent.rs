@@ -6,7 +6,7 @@ use candor_client::{ChangeOptions, Error, NewRecord};
 use candor_jepsen::harness::Setup;
 use candor_jepsen::workload::TTL;
 use candor_ledger::entry::{Op, Subject};
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use futures::future::join_all;
 
 use super::super::common::{PROGRAM, fields, output, patient_client, set};

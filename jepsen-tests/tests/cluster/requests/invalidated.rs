@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use candor_client::{
-    ChangeOptions, Client, Error, GetOptions, Lookup, Missed, SetOptions, WaitFor,
+    CacheMiss, ChangeOptions, Client, Error, GetOptions, Lookup, SetOptions, WaitFor,
 };
 use candor_jepsen::harness::Cluster;
 use candor_jepsen::workload::{TTL, fields};
@@ -192,7 +192,7 @@ async fn get_with_short_timeout(cluster: &Cluster, node: u64, name: &str, write:
     );
 }
 
-async fn missed(client: &Client, name: &str) -> Missed {
+async fn missed(client: &Client, name: &str) -> CacheMiss {
     match client.get(&fields(name), GetOptions::default()).await {
         Ok(Lookup::Miss(missed)) => *missed,
         other => panic!("`{name}` returned {other:?}"),

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use candor_client::{
-    ChangeOptions, Client, Error, FingerprintFields, GetOptions, Historical, Lookup, Moment,
-    ResultOnlyFields, Then,
+    ChangeOptions, Client, Error, FingerprintFields, GetOptions, Lookup, Moment, PastLookup,
+    PastOutcome, ResultOnlyFields,
 };
 use candor_jepsen::harness::directories::{flip_bit, list_files};
 use candor_jepsen::harness::{Cluster, Setup};
@@ -15,7 +15,7 @@ use candor_ledger::entry::{Body, Entry, MissReason, Model, Op, Subject};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 
 /// Longer than the frame header that precedes a value in a pack.
 const FIRST: &str = "the first output, which is long enough for a byte of it to be flipped";
@@ -90,16 +90,16 @@ async fn run_lifecycle(client: &Client) -> Vec<Observation> {
     all
 }
 
-fn assert_matches(then: &Then, observation: &Observation) {
+fn assert_matches(then: &PastOutcome, observation: &Observation) {
     match (then, &observation.result) {
-        (Then::Value(value), Ok(bytes)) => assert_eq!(value.bytes, bytes[..]),
-        (Then::Nothing(reason), Err(expected)) => assert_eq!(reason, expected),
+        (PastOutcome::Value(value), Ok(bytes)) => assert_eq!(value.bytes, bytes[..]),
+        (PastOutcome::Nothing(reason), Err(expected)) => assert_eq!(reason, expected),
         (then, result) => panic!("{then:?}, but the get returned {result:?}"),
     }
 }
 
 /// Looks up each step by the size before its get, by the size including it, and by its time.
-async fn look_up_each_step(inspector: &Client, all: &[Observation]) -> Vec<Historical> {
+async fn look_up_each_step(inspector: &Client, all: &[Observation]) -> Vec<PastLookup> {
     let mut responses = Vec::new();
     for observation in all {
         let before = Moment::After(Seq(observation.seq.0 - 1));
@@ -112,7 +112,7 @@ async fn look_up_each_step(inspector: &Client, all: &[Observation]) -> Vec<Histo
                 .get_as_of(observation.about, moment)
                 .await
                 .unwrap();
-            assert_matches(response.then(), observation);
+            assert_matches(response.outcome(), observation);
             assert_eq!(response.fingerprint(), observation.about);
             assert!(response.read().sealed.is_some());
             assert!(
@@ -178,14 +178,20 @@ async fn refuses(cluster: &Cluster, all: &[Observation], record: Fingerprint) {
         .unwrap();
 
     let response = other.get_as_of(about, Moment::At(last.time)).await.unwrap();
-    assert_eq!(response.then(), &Then::Nothing(MissReason::Absent));
+    assert_eq!(
+        response.outcome(),
+        &PastOutcome::Nothing(MissReason::Absent)
+    );
     let never = service.fingerprint(&fields("never")).unwrap();
     let response = inspector.get_as_of(never, past).await.unwrap();
-    assert_eq!(response.then(), &Then::Nothing(MissReason::Absent));
+    assert_eq!(
+        response.outcome(),
+        &PastOutcome::Nothing(MissReason::Absent)
+    );
 }
 
 /// Checks that every response has its entry.
-fn recorded(entries: &[Entry], responses: &[Historical]) {
+fn recorded(entries: &[Entry], responses: &[PastLookup]) {
     let is_lookup = |entry: &&Entry| entry.op() == Op::CacheReadAsOf && entry.actor == "inspector";
     assert!(entries.iter().filter(is_lookup).count() >= responses.len());
     for response in responses {
@@ -230,7 +236,7 @@ async fn loses_the_first_value(cluster: &Cluster, inspector: &Client, observatio
     let response = inspector
         .get_as_of(observation.about, Moment::After(observation.seq))
         .await;
-    assert_matches(response.unwrap().then(), observation);
+    assert_matches(response.unwrap().outcome(), observation);
     cluster
         .nodes()
         .filter(|node| *node != leader)
@@ -241,9 +247,9 @@ async fn loses_the_first_value(cluster: &Cluster, inspector: &Client, observatio
         .await;
     let response = response.unwrap();
     assert!(
-        matches!(response.then(), Then::NotKept(_)),
+        matches!(response.outcome(), PastOutcome::NotKept(_)),
         "{:?}",
-        response.then()
+        response.outcome()
     );
 }
 

@@ -9,7 +9,7 @@ use candor_jepsen::harness::{Cluster, Setup, WAIT_TIMEOUT};
 use candor_jepsen::workload::{TTL, fields, get_all, seed};
 use candor_ledger::entry::{Entry, Op};
 use candor_ledger::ids::RequestId;
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::sync::Semaphore;

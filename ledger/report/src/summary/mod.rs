@@ -16,7 +16,5 @@ mod vouching;
 pub use age::{Age, FUTURE_TOLERANCE_MS};
 pub use files::{of_evidence, of_index, of_report};
 pub use question::StatedQuestion;
-#[doc(hidden)]
-pub use question::StatedQuestion as Asked;
 pub use verdict::{Basis, LINES_MAX, Summary};
 pub use vouching::reworded;

@@ -9,6 +9,7 @@ use candor_ledger::entry::{
     self, ClusterId, Content, Entry, Genesis, LogKeys, Member, Metadata, Model, RulesChange,
     Subject, Verdict,
 };
+use candor_ledger::escape::escaped;
 use candor_ledger::expiry::Forgotten;
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields, ResultOnlyFields};
 use candor_ledger::ids::{NodeId, RequestId, TreeSize};
@@ -19,7 +20,6 @@ use candor_ledger::rules::{
     Operation, Outcome, Params, RULES_V1, RULES_V2, ReadAsOf, Request, Revoke, Ruling, Set, Stamp,
     Supersede,
 };
-use candor_ledger::shown::shown;
 use candor_ledger::time::Micros;
 use candor_ledger::verify::Finding;
 use ed25519_dalek::{Signer as _, SigningKey};
@@ -171,7 +171,7 @@ pub(crate) fn replay(lines: &[Vec<u8>]) -> Result<MemoryState, rules::EvolveErro
 
                 // The audit has its own messages for a wrong position or chain hash.
                 if finding.code == "rule-broken" {
-                    assert_eq!(finding.problem, shown(&error.to_string()).to_string());
+                    assert_eq!(finding.problem, escaped(&error.to_string()).to_string());
                 }
                 return Err(error);
             }

@@ -68,10 +68,6 @@ pub use self::{
 
 use fields::Fields;
 
-// Former names.
-#[doc(hidden)]
-pub use self::{Metadata as Told, SubjectState as State};
-
 /// The version of this format, in key `v`.
 pub const ENTRY_VERSION: u32 = 1;
 

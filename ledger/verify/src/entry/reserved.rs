@@ -1,4 +1,4 @@
-//! Records that `candor anchor` adds about the ledger itself: witnessed heads, time stamps and
+//! Records that `candor ops anchor` adds about the ledger itself: witnessed heads, time stamps and
 //! index runs. They are ordinary `record.add` entries of a reserved tenant, so they need no rules
 //! of their own.
 

@@ -513,7 +513,7 @@ impl<E: Env> Api<E> {
 }
 
 fn to_grant(principal: &Principal) -> Grant {
-    let rights = Right::KNOWN.iter().filter(|right| principal.may(**right));
+    let rights = Right::ALL.iter().filter(|right| principal.may(**right));
     let period = principal.period.as_ref();
     Grant {
         tenant: principal.tenant.clone(),

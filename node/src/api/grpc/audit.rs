@@ -5,7 +5,7 @@ use bytes::Bytes;
 use candor_ledger::entry::Subject;
 use candor_ledger::expiry::{ExpiredSet, Stub, leaf_of};
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
-use candor_ledger::rules::{self, Answer};
+use candor_ledger::rules;
 use candor_proto::audit_v1::audit_service_server::AuditService;
 use candor_proto::audit_v1::{
     Acknowledgement, AttestRequest, AttestResponse, GetCheckpointRequest, GetCheckpointResponse,
@@ -60,7 +60,7 @@ impl<E: Env> Api<E> {
             .await?;
 
         let refused = match answer {
-            Answer::Attested => None,
+            rules::Response::Attested => None,
             other => Some(refused(other)?),
         };
         Ok(AttestResponse {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::MissReason;
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::rules::{Answer, Held, Operation, Outcome};
+use candor_ledger::rules::{Operation, Outcome, Response, StoredResult};
 use candor_ledger::time::Micros;
 use candor_proto::audit_v1::{Acknowledgement, CheckpointProof, ItemError, Recorded, Refused};
 use candor_proto::cache_v1::cache_service_server::CacheService;
@@ -161,7 +161,7 @@ impl<E: Env> Api<E> {
             .await?;
 
         let outcome = match answer {
-            Answer::Superseded { version } => {
+            Response::Superseded { version } => {
                 supersede_response::Outcome::Superseded(Superseded { version, successor })
             }
             other => supersede_response::Outcome::Refused(refused(other)?),
@@ -190,7 +190,7 @@ impl<E: Env> Api<E> {
             .await?;
 
         let outcome = match answer {
-            Answer::Revoked { version } => revoke_response::Outcome::Revoked(Revoked {
+            Response::Revoked { version } => revoke_response::Outcome::Revoked(Revoked {
                 version,
                 output_hash,
             }),
@@ -220,7 +220,7 @@ impl<E: Env> Api<E> {
             .await?;
 
         let outcome = match answer {
-            Answer::Reinstated { version, state } => {
+            Response::Reinstated { version, state } => {
                 reinstate_response::Outcome::Reinstated(Reinstated {
                     version,
                     output_hash,
@@ -252,7 +252,7 @@ impl<E: Env> Api<E> {
             .await?;
 
         let outcome = match answer {
-            Answer::ModelSuperseded => supersede_model_response::Outcome::Superseded(
+            Response::ModelSuperseded => supersede_model_response::Outcome::Superseded(
                 candor_proto::cache_v1::ModelSuperseded {
                     from: request.from,
                     to: request.to,
@@ -356,7 +356,7 @@ impl<E: Env> Api<E> {
         base: Option<&ProofBase>,
         is_sealed_in_time: bool,
     ) -> Result<get_result::Outcome, ApiError> {
-        let Held {
+        let StoredResult {
             write_seq,
             version,
             output_hash,
@@ -468,7 +468,7 @@ impl<E: Env> Api<E> {
         request_id: &str,
         operation: Operation,
         options: &ProofOptions,
-    ) -> Result<(Recorded, Answer, Option<CheckpointProof>), ApiError> {
+    ) -> Result<(Recorded, Response, Option<CheckpointProof>), ApiError> {
         let submitted = self
             .submit(call, request_id, operation, options.stage)
             .await?;
@@ -488,7 +488,7 @@ impl<E: Env> Api<E> {
         request_id: &str,
         operation: Operation,
         options: &ProofOptions,
-    ) -> Result<(Recorded, Answer, Option<CheckpointProof>), ApiError> {
+    ) -> Result<(Recorded, Response, Option<CheckpointProof>), ApiError> {
         let roles = Box::pin(self.read_roles(call)).await?;
         self.authorize_role(call, &operation, &roles)?;
         self.submit_change(call, request_id, operation, options)
@@ -598,7 +598,7 @@ pub(super) fn is_proved(recorded: &Recorded) -> bool {
 }
 
 /// Extracts the result of an operation other than a get.
-fn into_answer(outcome: Outcome) -> Result<Answer, ApiError> {
+fn into_answer(outcome: Outcome) -> Result<Response, ApiError> {
     match outcome {
         Outcome::Answered(answered) => Ok(answered.answer),
         other => Err(unexpected(&other)),
@@ -613,9 +613,9 @@ pub(super) fn set_result_or_error(result: Result<SetResult, ApiError>) -> SetRes
     })
 }
 
-fn set_outcome(answer: Answer) -> Result<set_result::Outcome, ApiError> {
+fn set_outcome(answer: Response) -> Result<set_result::Outcome, ApiError> {
     Ok(match answer {
-        Answer::Written {
+        Response::Written {
             version,
             renewed,
             deadline,
@@ -627,7 +627,7 @@ fn set_outcome(answer: Answer) -> Result<set_result::Outcome, ApiError> {
                 expires,
             })
         }
-        Answer::Conflict {
+        Response::Conflict {
             held,
             offered,
             version,
@@ -643,9 +643,9 @@ fn set_outcome(answer: Answer) -> Result<set_result::Outcome, ApiError> {
 }
 
 /// Converts a refusal to its wire message. Any other answer is an internal error.
-pub(super) fn refused(answer: Answer) -> Result<Refused, ApiError> {
+pub(super) fn refused(answer: Response) -> Result<Refused, ApiError> {
     match answer {
-        Answer::Refused { state, refusal } => Ok(Refused {
+        Response::Refused { state, refusal } => Ok(Refused {
             reason: refusal.code().to_owned(),
             state: convert::result_state(state).into(),
             successor: refusal

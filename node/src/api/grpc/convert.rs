@@ -6,7 +6,7 @@ use std::fmt;
 use bytes::Bytes;
 use candor_ledger::decimal::Decimal;
 use candor_ledger::digest::{DigestAlgorithm, TaggedDigest, sha3_256};
-use candor_ledger::entry::{Entry, Model, SemanticMatch, State, Subject, Told, Verdict};
+use candor_ledger::entry::{Entry, Metadata, Model, SemanticMatch, Subject, SubjectState, Verdict};
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields, ResultOnlyFields};
 use candor_ledger::ids::TreeSize;
 use candor_ledger::rules::{Attest, Get, ModelSupersede, Operation, Revoke, Set, Supersede};
@@ -52,14 +52,14 @@ pub(super) fn micros(time: &prost_types::Timestamp, field: &str) -> Result<Micro
         .ok_or_else(|| ApiError::field(field, "expected a valid timestamp no earlier than 1970"))
 }
 
-pub(super) fn result_state(state: State) -> ResultState {
+pub(super) fn result_state(state: SubjectState) -> ResultState {
     match state {
-        State::Absent => ResultState::Absent,
-        State::Active => ResultState::Active,
-        State::Erased => ResultState::Erased,
-        State::Expired => ResultState::Expired,
-        State::Revoked => ResultState::Revoked,
-        State::Superseded => ResultState::Superseded,
+        SubjectState::Absent => ResultState::Absent,
+        SubjectState::Active => ResultState::Active,
+        SubjectState::Erased => ResultState::Erased,
+        SubjectState::Expired => ResultState::Expired,
+        SubjectState::Revoked => ResultState::Revoked,
+        SubjectState::Superseded => ResultState::Superseded,
     }
 }
 
@@ -292,7 +292,7 @@ fn semantic(
     }))
 }
 
-fn metadata(input: wire::Told, at: FieldPrefix) -> Result<Told, ApiError> {
+fn metadata(input: wire::Told, at: FieldPrefix) -> Result<Metadata, ApiError> {
     let non_empty = |text: String| (!text.is_empty()).then_some(text);
     let digest = |text: String, field: &str| {
         let parse = |text: String| {
@@ -302,7 +302,7 @@ fn metadata(input: wire::Told, at: FieldPrefix) -> Result<Told, ApiError> {
         non_empty(text).map(parse).transpose()
     };
 
-    Ok(Told {
+    Ok(Metadata {
         decision: non_empty(input.decision),
         input_tokens: input.input_tokens,
         latency_ms: input.latency_ms,

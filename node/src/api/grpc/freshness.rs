@@ -148,7 +148,7 @@ impl<E: Env> Api<E> {
             message: Bytes::copy_from_slice(&seq.0.to_be_bytes()),
             ..ForwardRequest::default()
         };
-        // A leader of an earlier release refuses it, and seals at the usual interval anyway.
+        // If this fails, the leader seals at the usual interval anyway.
         let asked = cluster
             .peers
             .forward(leader, &address, request, READER_WAIT_MAX);

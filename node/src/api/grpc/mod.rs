@@ -71,9 +71,6 @@ use tonic::{Code, Request, Response, Status};
 use tonic_types::StatusExt as _;
 use tracing::{Instrument as _, Span};
 
-#[doc(hidden)]
-pub use crate::error as status;
-
 pub(crate) use self::admission::NewSubjects;
 use self::call::Call;
 pub(crate) use self::gateways::Gateways;

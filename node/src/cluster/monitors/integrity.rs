@@ -25,10 +25,6 @@ use crate::commit::consensus::Abstention;
 use crate::data::store::{Damage, DamageKind, ledger_damage};
 use crate::env::Env;
 
-// Old names, kept for compatibility.
-#[doc(hidden)]
-pub use self::watch_integrity as watch_duty;
-
 /// Delay between two attempts to transfer leadership.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 

@@ -19,10 +19,6 @@ use crate::cluster::members::Cluster;
 use crate::commit::consensus::Leadership;
 use crate::env::Env;
 
-// Old names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{integrity as guard, recovery as alone, transfer_leadership as hand_over};
-
 /// Timeout of a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The target of a transfer that leaves the choice to the leader.

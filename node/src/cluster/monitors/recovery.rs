@@ -14,10 +14,6 @@ use crate::cluster::redo::Redo;
 use crate::env::{Disk, Env, MODE_PUBLIC};
 use crate::error::{ApiError, ErrorCode};
 
-// Old names, kept for compatibility.
-#[doc(hidden)]
-pub use self::finish_recovery as end_alone;
-
 /// The file that exists until a checkpoint covers the new single-node membership.
 pub(crate) const FILE: &str = "alone";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
-use tonic::{Code, Response, Status, Streaming};
+use tonic::{Response, Status, Streaming};
 
 use super::MESSAGE_LEN_MAX;
 
@@ -35,30 +35,26 @@ impl AppendStream {
         }
     }
 
-    /// Sends a request and returns the response, or `None` if the peer runs an older release
-    /// without streaming.
+    /// Sends a request and returns the response.
     ///
     /// The peer may receive the request twice.
     pub(super) async fn send(
         &self,
         request: &CallRequest,
-    ) -> Result<Option<Response<CallResponse>>, Status> {
+    ) -> Result<Response<CallResponse>, Status> {
         let idle = self.idle.lock().take();
         if let Some(mut stream) = idle
             // The stream may have ended long ago, when the peer's process exited.
             && let Ok(response) = stream.exchange(request).await
         {
             *self.idle.lock() = Some(stream);
-            return Ok(Some(response));
+            return Ok(response);
         }
 
-        let mut stream = match self.open().await {
-            Err(status) if status.code() == Code::Unimplemented => return Ok(None),
-            opened => opened?,
-        };
+        let mut stream = self.open().await?;
         let response = stream.exchange(request).await?;
         *self.idle.lock() = Some(stream);
-        Ok(Some(response))
+        Ok(response)
     }
 
     async fn open(&self) -> Result<OpenStream, Status> {
@@ -84,33 +80,5 @@ impl OpenStream {
         let response = self.responses.message().await?;
         sent.map_err(|_| ended())?;
         response.map(Response::new).ok_or_else(ended)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "test")]
-    use tokio::net::TcpListener;
-    use tokio_stream::wrappers::TcpListenerStream;
-    use tonic::transport::{Endpoint, Server};
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_peer_without_streaming_support_is_not_an_error() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let (_, another_service) = tonic_health::server::health_reporter();
-        let serving = Server::builder()
-            .add_service(another_service)
-            .serve_with_incoming(TcpListenerStream::new(listener));
-        let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
-        let stream = AppendStream::new(endpoint.connect_lazy());
-        let request = CallRequest::default();
-        let response = tokio::select! {
-            response = stream.send(&request) => response.unwrap(),
-            ended = serving => panic!("the server ended: {ended:?}"),
-        };
-        assert!(response.is_none());
     }
 }

@@ -159,7 +159,6 @@ impl<E: Env> Peers<E> {
                 CLOCK_TIMEOUT,
                 |mut client, session| async move {
                     let response = client.clock(ClockRequest { session }).await?;
-                    // A peer of an earlier release does not say.
                     let header = response.metadata().get(header::APPLIED_INDEX);
                     let applied = header.and_then(|value| value.to_str().ok()?.parse().ok());
                     let now = self.shared.env.monotonic();
@@ -444,12 +443,10 @@ impl<E: Env> PeerTransport for Peers<E> {
                 };
                 let append_stream = append_stream.as_ref();
                 async move {
-                    if let Some(append_stream) = append_stream
-                        && let Some(response) = append_stream.send(&request).await?
-                    {
-                        return Ok(response);
+                    match append_stream {
+                        Some(stream) => stream.send(&request).await,
+                        None => client.call(request).await,
                     }
-                    client.call(request).await
                 }
             })
             .await

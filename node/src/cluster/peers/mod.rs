@@ -23,7 +23,6 @@ pub use service::PeerApi;
 pub(crate) use sessions::reject_client;
 pub use sessions::{PeerHandler, Settled};
 
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -41,10 +40,6 @@ use crate::commit::consensus::{Status, last_on_disk};
 use crate::data::position::LogPos;
 use crate::data::wal::Wal;
 use crate::env::Env;
-
-// Old names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{FETCH_TIMEOUT as ASK_MAX, HandshakeState as Introductions, PeerHandler as Handle};
 
 /// The version of the peer protocol. Other versions are rejected.
 pub const PROTOCOL: u32 = 1;
@@ -66,10 +61,6 @@ pub struct HandshakeState<E: Env> {
     /// The learner that this node has added as the leader, and that the ledger does not list yet.
     pub(crate) joining: Mutex<Option<Joining>>,
 }
-
-// Part of the released API, which `parking_lot`'s locks would otherwise take away.
-impl<E: Env + UnwindSafe> UnwindSafe for HandshakeState<E> {}
-impl<E: Env + RefUnwindSafe> RefUnwindSafe for HandshakeState<E> {}
 
 struct IdentityState {
     identity: Identity,

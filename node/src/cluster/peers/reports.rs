@@ -17,9 +17,6 @@ pub struct Reports {
     progress: Mutex<PeerProgress>,
 }
 
-// The locks are not poisoned by a panic, but each report is only ever replaced as a whole.
-impl std::panic::RefUnwindSafe for Reports {}
-
 impl Reports {
     /// Returns the addresses that other members report for this member.
     pub fn addresses_of(&self, node: u64) -> Vec<String> {

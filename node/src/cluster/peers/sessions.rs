@@ -1,7 +1,6 @@
 //! Peer sessions, and the check of every call against them.
 
 use std::collections::BTreeMap;
-use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -82,9 +81,6 @@ pub(super) struct Sessions<H> {
     pub(super) node: Arc<H>,
     open: Mutex<BTreeMap<Bytes, Session>>,
 }
-
-// The lock is not poisoned by a panic, but each session is only ever inserted as a whole.
-impl<H: RefUnwindSafe> RefUnwindSafe for Sessions<H> {}
 
 #[derive(Clone)]
 struct Session {

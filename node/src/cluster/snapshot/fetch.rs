@@ -31,10 +31,6 @@ use crate::commit::snapshots::{Offer, SnapshotRegistry, Stage};
 use crate::data::store::{LedgerReader, StoreError};
 use crate::env::{Disk, Env};
 
-// Old names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{RosterProvider as Known, roster_provider as known};
-
 /// How long to avoid a source that sent invalid data.
 const INVALID_SOURCE_PENALTY: Duration = Duration::from_mins(10);
 /// How long to avoid a source that is unreachable or behind.

@@ -13,10 +13,6 @@ use crate::data::store::{
 use crate::data::wal::{Recovered, Wal};
 use crate::env::{Disk, Env, MODE_PUBLIC};
 
-// Old names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{apply_staged as grow, finish as settle};
-
 /// Extends a freshly opened ledger to the staged snapshot, if there is one.
 ///
 /// The commit point is the marker at the snapshot's position. After a crash before it, the next

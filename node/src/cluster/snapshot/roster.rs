@@ -9,10 +9,6 @@ use candor_ledger::ids::{NodeId, TreeSize};
 use candor_ledger::note::Note;
 use candor_ledger::signature::KeySet;
 
-// Old names, kept for compatibility.
-#[doc(hidden)]
-pub use self::NoteError as NotVouched;
-
 /// The log's key sets and members, as of some size.
 #[derive(Clone)]
 pub struct Roster {

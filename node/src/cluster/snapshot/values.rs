@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::TreeSize;
-use candor_ledger::rules::{Key, Prefix, Standing, StateView, ViewError};
+use candor_ledger::rules::{Key, Prefix, ResultStatus, StateView, ViewError};
 
 use crate::cluster::members::Cluster;
 use crate::cluster::outputs::{self, WrittenOutput};
@@ -305,7 +305,7 @@ fn active_output<V: StateView>(
     fingerprint: Fingerprint,
 ) -> Result<Option<ValueKey>, ViewError> {
     let result = view.result(tenant, fingerprint)?;
-    let Some(Standing::Active(held)) = result.map(|result| result.standing) else {
+    let Some(ResultStatus::Active(held)) = result.map(|result| result.standing) else {
         return Ok(None);
     };
     if view.is_erased(tenant, &held.output_hash)? {

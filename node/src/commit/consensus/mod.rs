@@ -838,9 +838,5 @@ fn check_sender(from: u64, claimed: u64) -> Result<(), HandleError> {
     }
 }
 
-// Former names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{Inspection as Look, Inspector as Glass, force_single_member as end_log_alone};
-
 #[cfg(test)]
 mod tests;

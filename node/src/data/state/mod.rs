@@ -86,12 +86,5 @@ fn boxed<E: Engine>(engine: Option<E>) -> Option<Box<dyn Engine>> {
     engine.map(|engine| -> Box<dyn Engine> { Box::new(engine) })
 }
 
-// Former names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{
-    FlushBatch as Cut, LiveState as State, RawPairs as Found, SharedBytes as Octets,
-    StateStoreError as KeepError, StoreScan as StoredWalk,
-};
-
 #[cfg(test)]
 mod tests;

@@ -50,7 +50,3 @@ impl StorageHealth {
         self.room == DiskSpace::Enough && self.pace == DiskSpeed::Prompt
     }
 }
-
-// Former names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{DiskSpace as Room, DiskSpeed as Pace, StorageHealth as Storage};

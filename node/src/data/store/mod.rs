@@ -108,13 +108,5 @@ pub(crate) use self::value_sweep::{ArchivedMarks, HashStart};
 pub(crate) use self::values::{ArchivedPack, LocalPack, SparsePack};
 pub use self::values::{HashedValue, PACK_BYTES_MAX};
 
-// Former names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{
-    CheckpointIndex as KeptNotes, CheckpointMeta as Kept, Chunk as Stretch,
-    InstallTarget as Target, Mismatch as Repaired, OpenedLedger as Opened, ScanCursor as Walk,
-    ThinningAges as ThinAges,
-};
-
 #[cfg(test)]
 mod tests;

@@ -37,7 +37,6 @@ mod writer;
 
 use std::io;
 use std::ops::Range;
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -134,10 +133,6 @@ pub struct Wal<D: Disk> {
     jobs: Jobs,
     thread: Arc<Mutex<Option<Task>>>,
 }
-
-// These are part of the released interface, and parking_lot's locks do not provide them.
-impl<D: Disk> UnwindSafe for Wal<D> {}
-impl<D: Disk> RefUnwindSafe for Wal<D> {}
 
 type Jobs = Arc<Mutex<Option<UnboundedSender<Job>>>>;
 
@@ -521,7 +516,3 @@ fn invalid(reason: String) -> io::Error {
 fn closed_error() -> io::Error {
     io::Error::new(io::ErrorKind::BrokenPipe, "the raft log is closed")
 }
-
-// Former names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{TornWrite as Torn, VerifyCursor as Walk};

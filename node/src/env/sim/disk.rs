@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -27,10 +26,6 @@ pub struct SimDisk {
     /// Notified when held syncs may continue.
     released: Arc<Condvar>,
 }
-
-// These are part of the released interface, and parking_lot's locks do not provide them.
-impl UnwindSafe for SimDisk {}
-impl RefUnwindSafe for SimDisk {}
 
 impl Default for SimDisk {
     fn default() -> Self {

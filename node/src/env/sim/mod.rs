@@ -14,7 +14,6 @@ mod tests;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -47,10 +46,6 @@ pub struct SimEnv {
     /// The first call of `exit`, if any.
     exit: Arc<OnceLock<Exit>>,
 }
-
-// These are part of the released interface, and parking_lot's locks do not provide them.
-impl UnwindSafe for SimEnv {}
-impl RefUnwindSafe for SimEnv {}
 
 /// A call of [`Env::exit`].
 #[derive(Clone, Debug, PartialEq, Eq)]

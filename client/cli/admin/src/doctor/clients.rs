@@ -114,9 +114,9 @@ pub(super) async fn check_key_ring(config: &dyn ClientConfig) -> anyhow::Result<
         client.tenant()
     );
 
-    let caller = client.caller().await.with_context(|| name.clone())?;
+    let caller = client.whoami().await.with_context(|| name.clone())?;
     let content_rights = ["read", "write", "append", "audit"];
-    if caller.is_some_and(|caller| !content_rights.iter().any(|right| caller.may(right))) {
+    if !content_rights.iter().any(|right| caller.may(right)) {
         let message = format!("the token of {name} has no access to contents, and needs no key");
         let action = "pass an application's configuration to --client";
         return Ok(vec![Check::KeyRing.skipped(message, action)]);
@@ -143,13 +143,8 @@ pub(super) async fn check_key_ring(config: &dyn ClientConfig) -> anyhow::Result<
 pub(super) async fn check_fields(config: &dyn ClientConfig) -> anyhow::Result<Vec<Finding>> {
     let client = config.client()?;
     let name = format!("`{}`", config.file()?.display());
-    let caller = client.caller().await.with_context(|| name.clone())?;
-    let may_any = |rights: &[&str]| {
-        let mut rights = rights.iter();
-        caller
-            .as_ref()
-            .is_none_or(|caller| rights.any(|right| caller.may(right)))
-    };
+    let caller = client.whoami().await.with_context(|| name.clone())?;
+    let may_any = |rights: &[&str]| rights.iter().any(|right| caller.may(right));
     if !may_any(&["append", "write"]) || !may_any(&["read", "audit", "entries"]) {
         let message = format!("the token of {name} does not both add and read records");
         let action = "pass an application's configuration to --client";

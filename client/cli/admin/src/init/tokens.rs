@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::Context as _;
-use candor_node::principal::{Tokens, new_token, token_line};
+use candor_node::api::tokens::{Tokens, new_token, token_line};
 use candor_services::secrets::fill_random;
 
 use super::configs::BACKUP_TOKEN;

@@ -13,7 +13,7 @@ use candor_ledger::entry::reserved;
 use candor_ledger::policy::Policy;
 use candor_ledger::signing::HeadKey;
 use candor_macros::compiled_once;
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use candor_services::files::read_text;
 use candor_services::secrets::{fill_random, read_secret, write_secret};
 

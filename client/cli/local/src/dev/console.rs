@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context as _, bail};
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use candor_services::files::read_text;
 use candor_storage::file;
 use tokio::process::Command;

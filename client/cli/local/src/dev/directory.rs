@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use candor_admin::files::ClientFile;
 use candor_client::{Client, Config, TenantKey};
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use candor_services::files::read_text;
 use candor_services::secrets::{fill_random, write_secret};
 use candor_storage::file;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use candor_client::{Client, ClientBuilder, TlsFiles};
 use candor_ledger::signature::SigningKeys;
+use candor_node::api::tokens::token_line;
 use candor_node::env::simulated_clock::DEVELOPMENT_ORIGIN;
-use candor_node::principal::token_line;
 use tempfile::TempDir;
 use tokio::time::Instant;
 

@@ -4,9 +4,6 @@ use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use self::get_request as question;
-
 /// Sends a GET and returns the response's headers and body. `timeout` applies to each read.
 ///
 /// # Errors

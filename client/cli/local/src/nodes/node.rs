@@ -12,8 +12,8 @@ use anyhow::Context as _;
 use candor_admin::files::{NodeAddresses, NodeFile, NodeIdentity, NodeKeys};
 use candor_client::{Environment, Operator, TlsFiles};
 use candor_ledger::signature::SigningKeys;
+use candor_node::cluster::keys::LOG_KEY_PATH;
 use candor_node::config::Config;
-use candor_node::keys::LOG_KEY_PATH;
 use candor_storage::file::sync_directory;
 
 use super::process::Service;
@@ -157,7 +157,7 @@ impl Service for Node {
     fn command(&self) -> anyhow::Result<Command> {
         let mut command = self.hosts.command(self.id, &self.program)?;
         command
-            .args(["node", "--exit-with-stdin", "--config"])
+            .args(["ops", "node", "--exit-with-stdin", "--config"])
             .arg(&self.config);
         if !self.has_access_trail {
             // Not in the configuration file, which earlier releases must be able to read.

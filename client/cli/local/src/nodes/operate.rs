@@ -237,8 +237,8 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
+    use candor_node::api::tokens::Tokens;
     use candor_node::config::Config;
-    use candor_node::principal::Tokens;
 
     use super::super::setup::Setup;
     use super::*;

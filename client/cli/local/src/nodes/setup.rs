@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use candor_ledger::rules::RULES_NEWEST;
-use candor_node::principal::{Right, new_token};
+use candor_node::api::principal::Right;
+use candor_node::api::tokens::new_token;
 
 use super::node::{Hosts, Loopback};
 use super::random::random;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use candor_local::{Cluster, Setup, WAIT_TIMEOUT};
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use serde_json::Value;
 
 use crate::common::{candor, output_text};
@@ -33,7 +33,7 @@ async fn start(setup: Setup) -> (Cluster, Shell) {
     let shell = Shell(cluster.root().to_owned());
     for tenant in ["acme", "globex"] {
         shell.run(&format!(
-            "keys generate --purpose tenant --tenant {tenant} --out {tenant}.key"
+            "ops keys generate --purpose tenant --tenant {tenant} --out {tenant}.key"
         ));
     }
     let keyed = format!(

@@ -39,7 +39,7 @@ async fn a_narrow_token_reads_nothing_beyond_its_rights_or_its_period() {
         "record show early --contents --config clerk/client.toml",
         "`read` or `audit`",
     );
-    shell.run("export --out entries --config clerk/client.toml");
+    shell.run("prove range --out entries --config clerk/client.toml");
     shell.refused(
         &format!("record read {early} prompt --config clerk/client.toml"),
         "`read` or `audit`",
@@ -76,11 +76,11 @@ async fn a_narrow_token_reads_nothing_beyond_its_rights_or_its_period() {
 
     check_reads_by_position(&shell, [early, within, late]).await;
 
-    let export = "export --out period --config examiner/client.toml";
+    let export = "prove range --out period --config examiner/client.toml";
     shell.refused(&format!("{export} --from 0"), "within that period");
     shell.run(export);
     shell.run(&format!(
-        "audit export period --trust policy --tenant acme --from {from} --to {to}"
+        "verify period --trust policy --tenant acme --from {from} --to {to}"
     ));
     let entries = shell.read("period/entries.jsonl");
     assert_eq!(

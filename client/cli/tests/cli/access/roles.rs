@@ -171,10 +171,10 @@ async fn a_restore_repeats_revocations_and_settings_but_grants_nothing() {
     let restore = "backup restore --from copy --generation 1 --trust policy --reapply-from node-1";
     shell.run(&format!("{restore} --folder node-{node}"));
     shell.run(&format!(
-        "node recover --config node-{node}.toml --force-new-cluster"
+        "ops node recover --config node-{node}.toml --force-new-cluster"
     ));
     cluster.start(node).await.unwrap();
-    shell.until(&format!("health --config node-{node}.toml"), "ready\n");
+    shell.until(&format!("ops health --config node-{node}.toml"), "ready\n");
 
     let at = cluster.client_address(node);
     shell.run(&format!(

@@ -17,12 +17,14 @@ async fn a_full_tenant_adds_nothing_but_can_erase_and_a_removed_one_keeps_only_w
     let (cluster, shell) = start(setup(1)).await;
     keyless_token(&shell, "globex", "read,write,entries");
     fs::write(shell.0.join("four"), "cached four").unwrap();
-    shell.run(&format!("set --param seed=1 {KEY} four --config {GLOBEX}"));
+    shell.run(&format!(
+        "cache set --param seed=1 {KEY} four --config {GLOBEX}"
+    ));
     let plain = shell.decide("plain", GLOBEX);
     let held = shell.decide("held", GLOBEX);
     shell.decide("erased", GLOBEX);
     let usage = shell.admin("tenant usage globex");
-    shell.run(&format!("export --out before --config {GLOBEX}"));
+    shell.run(&format!("prove range --out before --config {GLOBEX}"));
     let entries = own_entries(&shell, "before");
     let contents = entries.iter().flat_map(|(_, entry)| contents_of(entry));
     assert_eq!(
@@ -36,16 +38,16 @@ async fn a_full_tenant_adds_nothing_but_can_erase_and_a_removed_one_keeps_only_w
     assert_eq!(usage["entries"], entries.len());
     assert_eq!(usage["output_bytes"], "cached four".len());
 
-    shell.admin(&format!("tenant quota globex {}", usage["used_bytes"]));
+    shell.admin(&format!("ops tenant quota globex {}", usage["used_bytes"]));
     shell.refused(&shell.decision("more", GLOBEX), "QUOTA_EXCEEDED");
     // The refusal of one record in a batch names the node too.
     shell.refused(&shell.decision("more", GLOBEX), "://127.0.0.1:");
     shell.refused(
-        &format!("set --param seed=2 {KEY} four --config {GLOBEX}"),
+        &format!("cache set --param seed=2 {KEY} four --config {GLOBEX}"),
         "QUOTA_EXCEEDED",
     );
     shell.refused(
-        &format!("get --param seed=1 {KEY} --config {GLOBEX}"),
+        &format!("cache get --param seed=1 {KEY} --config {GLOBEX}"),
         "QUOTA_EXCEEDED",
     );
     shell.decide("neighbour", "client.toml");
@@ -64,7 +66,7 @@ async fn a_full_tenant_adds_nothing_but_can_erase_and_a_removed_one_keeps_only_w
         usage["used_bytes"]
     );
     eventually(|| cluster.http_get(1, "/metrics").unwrap().contains(&gauge));
-    shell.admin("tenant quota globex none");
+    shell.admin("ops tenant quota globex none");
     shell.decide("more", GLOBEX);
 
     check_removal(&cluster, &shell, held);
@@ -73,7 +75,8 @@ async fn a_full_tenant_adds_nothing_but_can_erase_and_a_removed_one_keeps_only_w
 fn check_removal(cluster: &Cluster, shell: &Shell, held: u64) {
     let is_stored = || is_on_disk(&cluster.folder(1).join("values"), "cached four");
     assert!(is_stored());
-    let remove = |out| format!("tenant remove globex --export {out} --approver dpo --yes {ADMIN}");
+    let remove =
+        |out| format!("ops tenant remove globex --export {out} --approver dpo --yes {ADMIN}");
     shell.refused(&remove("first"), "decision:held: under a legal hold");
     shell.refused(&format!("token whoami --config {GLOBEX}"), "was removed");
     shell.refused(
@@ -81,7 +84,7 @@ fn check_removal(cluster: &Cluster, shell: &Shell, held: u64) {
         "was removed",
     );
     shell.refused(
-        &format!("tenant create globex --tenant-key new.key {ADMIN}"),
+        &format!("ops tenant create globex --tenant-key new.key {ADMIN}"),
         "cannot be used again",
     );
     eventually(|| !is_stored());
@@ -97,7 +100,7 @@ fn check_removal(cluster: &Cluster, shell: &Shell, held: u64) {
     );
     hold(shell, "lift", "counsel/client.toml");
     shell.run(&remove("second"));
-    shell.run("audit export second --trust policy --tenant globex");
+    shell.run("verify second --trust policy --tenant globex");
     assert!(!shell.read("second/entries.jsonl").contains("neighbour"));
 
     let mut stored = BTreeSet::new();

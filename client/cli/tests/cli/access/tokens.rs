@@ -9,7 +9,7 @@ use super::{ADMIN, Shell, is_on_disk, setup, start};
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_and_quotas_reach_every_node_and_come_back_from_the_ledger_alone() {
     let (mut cluster, shell) = start(setup(3)).await;
-    shell.admin("tenant create initech --quota 1GiB");
+    shell.admin("ops tenant create initech --quota 1GiB");
     let flags = "--tenant initech --tenant-key initech.key";
     shell.token("app", flags);
     let expiring = shell.token("old", flags);
@@ -25,11 +25,11 @@ async fn tokens_and_quotas_reach_every_node_and_come_back_from_the_ledger_alone(
         // Followers forward these to the leader.
         let admin = shell.at_node(&cluster, "client.toml", node);
         shell.run(&format!(
-            "tenant quota initech {node}GiB --config {admin} --token-file root.token"
+            "ops tenant quota initech {node}GiB --config {admin} --token-file root.token"
         ));
     }
 
-    let used = shell.admin("tenant usage initech")["used_bytes"].clone();
+    let used = shell.admin("ops tenant usage initech")["used_bytes"].clone();
     let backup = shell
         .read("client.toml")
         .replace("service-a.token", "root.token");
@@ -79,17 +79,17 @@ async fn tokens_and_quotas_reach_every_node_and_come_back_from_the_ledger_alone(
     let restore = "backup restore --from copy --generation 1 --trust policy --reapply-from node-1";
     shell.run(&format!("{restore} --folder node-{node}"));
     shell.run(&format!(
-        "node recover --config node-{node}.toml --force-new-cluster"
+        "ops node recover --config node-{node}.toml --force-new-cluster"
     ));
     cluster.start(node).await.unwrap();
-    shell.until(&format!("health --config node-{node}.toml"), "ready\n");
+    shell.until(&format!("ops health --config node-{node}.toml"), "ready\n");
     check(&cluster, node);
 
     let late = shell.at_node(&cluster, "late/client.toml", node);
     shell.refused(&format!("token whoami --config {late}"), "unknown token");
     let admin = shell.at_node(&cluster, "client.toml", node);
     let usage = shell.json(&format!(
-        "tenant usage initech --config {admin} --token-file root.token"
+        "ops tenant usage initech --config {admin} --token-file root.token"
     ));
     assert_eq!(
         (&usage["quota_bytes"], &usage["used_bytes"]),
@@ -103,7 +103,7 @@ async fn a_refused_command_grants_nothing_and_leaves_no_file() {
     let create = format!("token create --out app {ADMIN}");
     shell.refused(&format!("{create} --actor a"), "candor cluster upgrade");
     shell.run("cluster --config client.toml upgrade");
-    shell.admin("tenant create initech --tenant-key initech.key");
+    shell.admin("ops tenant create initech --tenant-key initech.key");
     let before = shell.admin("token list --all");
     for (flags, expected) in [
         ("--actor a --tenant acne --rights entries", "does not exist"),
@@ -129,20 +129,23 @@ async fn a_refused_command_grants_nothing_and_leaves_no_file() {
         ("token create --actor a --out node-1", "cannot create"),
         ("token revoke 0123456789abcdef", "no token has the ID"),
         ("token revoke --actor nobody", "has no token"),
-        ("tenant create acme", "exists already"),
-        ("tenant create acme --tenant-key new.key", "exists already"),
-        ("tenant create _cluster", "reserved"),
-        ("tenant quota acne 1GiB", "does not exist"),
+        ("ops tenant create acme", "exists already"),
         (
-            "tenant remove acme --export out --approver dpo",
+            "ops tenant create acme --tenant-key new.key",
+            "exists already",
+        ),
+        ("ops tenant create _cluster", "reserved"),
+        ("ops tenant quota acne 1GiB", "does not exist"),
+        (
+            "ops tenant remove acme --export out --approver dpo",
             "add --yes",
         ),
         (
-            "tenant remove acme --export node-1 --approver dpo --yes",
+            "ops tenant remove acme --export node-1 --approver dpo --yes",
             "already exists",
         ),
         (
-            "tenant remove ops --export out --approver dpo --yes",
+            "ops tenant remove ops --export out --approver dpo --yes",
             "over the whole cluster",
         ),
     ] {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use candor_ledger::digest::sha3_256;
 use candor_local::{Cluster, Setup};
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 
 use super::erased::{erase, is_on_disk};
 use super::{
@@ -64,7 +64,7 @@ async fn a_witness_waits_for_the_backup_until_that_has_stalled_for_too_long() {
             key.unwrap()
         );
         fs::write(root.join("anchor.toml"), config).unwrap();
-        spawn(candor(root), "anchor --config anchor.toml")
+        spawn(candor(root), "ops anchor --config anchor.toml")
     };
     let get = |path: &str| page(port, path);
 
@@ -94,7 +94,8 @@ async fn a_witness_waits_for_the_backup_until_that_has_stalled_for_too_long() {
     fs::remove_file(root.join("copy/tail")).unwrap();
     let working = anchor("1h");
     until(root, "backup list copy", "restored on trial: 2");
-    let rotate = "keys rotate --current node-1/keys/log.key --next next.key --config client.toml";
+    let rotate =
+        "ops keys rotate --current node-1/keys/log.key --next next.key --config client.toml";
     run(root, rotate);
     write(&cluster.client("service-a").unwrap(), 0..1).await;
     wait_for("the tail", || is_on_disk(&root.join("copy"), &output(0)));
@@ -171,7 +172,7 @@ async fn a_feed_continues_a_backup_lost_contents_say_so_and_a_drill_cannot_write
     .unwrap();
     run(
         root,
-        "feed --once --cursor cursor --out feed.jsonl --config feed.toml",
+        "ops feed --once --cursor cursor --out feed.jsonl --config feed.toml",
     );
     cluster.kill_all().unwrap();
 
@@ -224,7 +225,7 @@ async fn a_feed_continues_a_backup_lost_contents_say_so_and_a_drill_cannot_write
     // The anchor needs no backup to notice the drill.
     let anchor = "client = \"anchoring.toml\"\nstate = \"anchor\"\n[daily]\nto = \"anchors\"\n";
     fs::write(root.join("anchor.toml"), anchor).unwrap();
-    let refusal = refused(root, "anchor --config anchor.toml --once");
+    let refusal = refused(root, "ops anchor --config anchor.toml --once");
     assert!(refusal.contains("this ledger is a drill"), "{refusal}");
 
     write(&client_of(&cluster, node), 0..1).await;

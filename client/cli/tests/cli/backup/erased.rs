@@ -37,14 +37,14 @@ async fn a_restore_applies_the_erasures_and_revocations_of_a_later_source() {
     let revoked = fingerprint(&cluster, 1);
     run(
         &root,
-        &format!("revoke {revoked} --reason wrong --config client.toml"),
+        &format!("cache revoke {revoked} --reason wrong --config client.toml"),
     );
     run(
         &root,
         "cluster --config client.toml revoke-token --actor service-b",
     );
     run(&root, "backup create newer --config backup.toml");
-    run(&root, "export --out export --config client.toml");
+    run(&root, "prove range --out export --config client.toml");
     cluster.settle().await.unwrap();
     cluster.stop_all().await.unwrap();
 
@@ -84,7 +84,7 @@ async fn a_restore_applies_the_erasures_and_revocations_of_a_later_source() {
     );
     run(
         &root,
-        &format!("node recover --config node-{node}.toml --force-new-cluster"),
+        &format!("ops node recover --config node-{node}.toml --force-new-cluster"),
     );
     cluster.start(node).await.unwrap();
     ready(&root, node).await;

@@ -10,7 +10,7 @@ use candor_ledger::expiry::{Expiring, ExpiryRecord, Positions, Removal};
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::{Role, RoleChange};
 use candor_local::{Cluster, Setup};
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use candor_records::json::to_canonical;
 use candor_records::settings::Section;
 use serde_json::json;
@@ -155,7 +155,7 @@ async fn an_expiry_reaches_running_and_stopped_backups_and_no_copy_brings_it_bac
     let config = "client = \"backup.toml\"\nstate = \"anchor\"\n\
                   [backup]\nto = \"running\"\ninterval = \"200ms\"\n";
     fs::write(root.join("anchor.toml"), config).unwrap();
-    let anchor = spawn(candor(root), "anchor --config anchor.toml");
+    let anchor = spawn(candor(root), "ops anchor --config anchor.toml");
     until(root, "backup list running", "restored on trial: 2");
 
     // After a miss, the log adds no entry of its own about the deadline.
@@ -170,7 +170,7 @@ async fn an_expiry_reaches_running_and_stopped_backups_and_no_copy_brings_it_bac
         let flags = "--once --config feed.toml";
         run(
             root,
-            &format!("feed --cursor {name}.cursor --out {name}.jsonl {flags}"),
+            &format!("ops feed --cursor {name}.cursor --out {name}.jsonl {flags}"),
         );
         run(root, &format!("verify {name}.jsonl --trust policy"));
         fs::read_to_string(root.join(format!("{name}.jsonl"))).unwrap()
@@ -183,7 +183,7 @@ async fn an_expiry_reaches_running_and_stopped_backups_and_no_copy_brings_it_bac
     });
     drop(anchor);
 
-    until(root, "feed --once --config feed.toml", "\"stub\"");
+    until(root, "ops feed --once --config feed.toml", "\"stub\"");
     assert!(feed("lines").contains(CASE));
     assert!(!feed("stubs").contains(CASE));
     let created = run(root, "backup create stopped --config backup.toml");

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use crate::common::{KillOnDrop, auditor, candor, log, output_text, with_nodes};
 use candor_client::{Client, FieldsWithParameters, HARDWARE_UNDISCLOSED, SetOptions, WaitFor};
 use candor_local::{Cluster, WAIT_TIMEOUT};
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 
 #[cfg(feature = "server")]
 mod continuous;
@@ -181,7 +181,9 @@ async fn ready(root: &Path, node: u64) {
     let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     loop {
         let config = format!("node-{node}.toml");
-        let health = candor(root).args(["health", "--config", &config]).output();
+        let health = candor(root)
+            .args(["ops", "health", "--config", &config])
+            .output();
         let health = health.unwrap();
         if health.status.success() {
             return;
@@ -246,13 +248,13 @@ async fn a_restored_node_serves_old_results_accepts_writes_and_adds_a_member() {
     let node = cluster.create_node().unwrap();
     let restore = format!("backup restore --from copy --folder node-{node} --trust policy");
     run(&root, &restore);
-    let early = refused(&root, &format!("node --config node-{node}.toml"));
+    let early = refused(&root, &format!("ops node --config node-{node}.toml"));
     assert!(early.contains("candor ops node recover"), "{early}");
 
     // Only the marker's name tells an interrupted restore from this one.
     let marker = |name: &str| root.join(format!("node-{node}/{name}"));
     fs::rename(marker("restored"), marker("restoring")).unwrap();
-    let half_made = refused(&root, &format!("node --config node-{node}.toml"));
+    let half_made = refused(&root, &format!("ops node --config node-{node}.toml"));
     assert!(half_made.contains("restore again"), "{half_made}");
 
     // A retry deletes only what a restore wrote.
@@ -261,7 +263,7 @@ async fn a_restored_node_serves_old_results_accepts_writes_and_adds_a_member() {
     assert!(occupied.contains("it contains `feed.jsonl`"), "{occupied}");
     fs::remove_file(marker("feed.jsonl")).unwrap();
     run(&root, &restore);
-    let recover = format!("node recover --config node-{node}.toml");
+    let recover = format!("ops node recover --config node-{node}.toml");
     let text = run(&root, &recover);
     assert!(
         text.contains("--force-new-cluster") && text.contains("nodes 1, 2, 3"),
@@ -299,7 +301,7 @@ async fn after_quorum_loss_one_node_recovers_and_a_removed_one_is_rejected() {
     write(&cluster.client("service-a").unwrap(), 0..20).await;
     let root = cluster.root().to_owned();
     cluster.kill_all().unwrap();
-    let recover = "node recover --config node-2.toml --force-new-cluster";
+    let recover = "ops node recover --config node-2.toml --force-new-cluster";
     run(&root, recover);
     cluster.start(2).await.unwrap();
     ready(&root, 2).await;

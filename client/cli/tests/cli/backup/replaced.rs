@@ -25,7 +25,10 @@ async fn one_policy_verifies_evidence_from_before_and_after_two_quick_replacemen
             &root,
             &format!("evidence decision:{name} --out {name}.json --config client.toml"),
         );
-        run(&root, &format!("export --out {name} --config client.toml"));
+        run(
+            &root,
+            &format!("prove range --out {name} --config client.toml"),
+        );
     };
     save_proofs("before");
     run(&root, "cluster --config client.toml transfer 3");
@@ -43,7 +46,7 @@ async fn one_policy_verifies_evidence_from_before_and_after_two_quick_replacemen
     run(&root, &format!("{policy} --current-only --out present"));
 
     let verdicts = |name: &str, policy: &str| {
-        [format!("verify {name}.json"), format!("export {name}")].map(|command| {
+        [format!("verify {name}.json"), format!("verify {name}")].map(|command| {
             let arguments = format!("audit {command} --trust {policy}");
             candor(&root)
                 .args(arguments.split(' '))

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use crate::common::{KillOnDrop, auditor, candor, free_ports, log, output_text};
 use candor_client::{FieldsWithParameters, HARDWARE_UNDISCLOSED};
 use candor_local::Setup;
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use object_store::aws::AmazonS3Builder;
 use object_store::signer::Signer as _;
 

@@ -165,7 +165,7 @@ fn a_sound_installation_is_healthy_and_each_fault_is_named() {
         candor ops keys token --file tokens --tenant acme --actor brief --rights append --expires 3d --out brief.token
         candor ops keys token --file tokens --tenant acme --actor console --rights audit,append --out old.token
         echo '{\"bounds\": [{\"field\": \"amount\", \"max\": 5}, {\"field\": \"confidence\", \"min\": 0.5}]}' > mandate.json
-        candor mandate approve m/1 mandate.json --config client.toml
+        candor model approve m/1 mandate.json --config client.toml
         sed 's/^group nodes 2/group nodes 1/' policy > weak.policy
         sed 's/\"policy\"/\"weak.policy\"/; /tenant_key_file/d' client.toml > weak.toml",
     );

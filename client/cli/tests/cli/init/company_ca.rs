@@ -4,7 +4,7 @@ use super::Deployment;
 use crate::common::{output_text, shell};
 
 const FIRST: &str =
-    "init --origin log.example/a --tenant acme --gateway ai.example.net n1.example.net";
+    "ops init --origin log.example/a --tenant acme --gateway ai.example.net n1.example.net";
 
 /// `root SUBJECT [OPTION...]` and `sub SUBJECT [OPTION...]` use `root.key` and `sub.key`.
 const FUNCTIONS: &str = r#"set -e; umask 077
@@ -51,8 +51,8 @@ fn certificates_verify_under_the_root_whatever_the_names_keys_and_order() {
     ] {
         let deployment = prepare(script);
         deployment.run(FIRST);
-        deployment.run("config check deployment/hosts/n1.example.net/node/node.toml");
-        deployment.run("certs issue --folder deployment/offline n2.example.net");
+        deployment.run("ops config check deployment/hosts/n1.example.net/node/node.toml");
+        deployment.run("ops certs issue --folder deployment/offline n2.example.net");
 
         for (host, file, purpose) in [
             ("ai", "hosts/ai.example.net/gateway/tls.crt", "sslserver"),

@@ -38,7 +38,7 @@ applications = ["billing"]
     let script =
         "mkdir -p deployment/files/gateway && echo invented > deployment/files/gateway/local.key";
     assert!(shell(deployment.0.path(), script).status.success());
-    deployment.run("init --replace n3=n4 --gateway ai2");
+    deployment.run("ops init --replace n3=n4 --gateway ai2");
 
     let files = deployment.files();
     assert!(files["operator/deployment.toml"].contains("# Approved in CHG-17."));
@@ -47,7 +47,7 @@ applications = ["billing"]
     assert_eq!(routes[0]["name"].as_str(), Some("default"));
     assert_eq!(routes[1]["name"].as_str(), Some("local"));
     assert!(files["operator/services.toml"].contains("https://ai2:7480/readyz"));
-    assert!(deployment.run("init").contains("is up to date"));
+    assert!(deployment.run("ops init").contains("is up to date"));
 
     // A second tenant gets nothing of the first one's.
     assert_eq!(
@@ -83,7 +83,7 @@ fn of_the_last_release() -> Deployment {
         .read("operator/deployment.toml")
         .replace("continuous", "hourly");
     deployment.write("operator/deployment.toml", &text);
-    deployment.run("init --backup-to s3://backups/a");
+    deployment.run("ops init --backup-to s3://backups/a");
     let gateway = "hosts/ai/gateway/gateway.toml";
     let released = deployment
         .read(gateway)
@@ -139,7 +139,7 @@ fn a_directory_of_the_last_release_is_taken_over_with_its_edits() {
 
     let mut before = deployment.settings(gateway);
     before.remove("number_records");
-    let text = deployment.run("init --replace ai=ai2 --replace n3=n4 --gateway ai3 n5");
+    let text = deployment.run("ops init --replace ai=ai2 --replace n3=n4 --gateway ai3 n5");
     assert!(
         text.contains("candor-console.service` was your own or had your edits"),
         "{text}"
@@ -181,12 +181,12 @@ fn a_directory_of_the_last_release_is_taken_over_with_its_edits() {
         assert!(config.contains(ARCHIVE), "{node}: {config}");
         assert_eq!(config.contains("json"), is_special, "{node}: {config}");
     }
-    assert!(deployment.run("init").contains("is up to date"));
+    assert!(deployment.run("ops init").contains("is up to date"));
 
     // A flag that an edit undoes is not passed over in silence.
     let edited = files["hosts/ai2/gateway/gateway.toml"].replace("app-*", "team-*");
     deployment.write("hosts/ai2/gateway/gateway.toml", &edited);
-    let text = deployment.run("init --application billing");
+    let text = deployment.run("ops init --application billing");
     assert!(
         text.contains("ai2/gateway/gateway.toml` does not follow this change"),
         "{text}"

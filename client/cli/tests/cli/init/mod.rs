@@ -13,7 +13,8 @@ mod company_ca;
 mod description;
 mod rotation;
 
-const FIRST: &str = "init --origin log.example/a --tenant acme --services ai --feed logs n1 n2 n3";
+const FIRST: &str =
+    "ops init --origin log.example/a --tenant acme --services ai --feed logs n1 n2 n3";
 
 struct Deployment(tempfile::TempDir);
 
@@ -22,7 +23,7 @@ impl Deployment {
         let deployment = Self(tempfile::tempdir().unwrap());
         deployment.run(FIRST);
         deployment.write("operator/policy", "keyset log.example/a 1 keys\n");
-        deployment.run("init");
+        deployment.run("ops init");
         deployment
     }
 
@@ -143,13 +144,13 @@ fn each_process_gets_only_its_own_secrets_and_rights() {
     for name in files.keys().filter(|name| !name.ends_with("policy")) {
         assert_eq!(mode(&root.join(name)) & 0o077, 0, "{name}");
     }
-    deployment.run("config check deployment/hosts/n1/node/node.toml");
+    deployment.run("ops config check deployment/hosts/n1/node/node.toml");
 
     // A service on a node's host cannot pass for that node.
-    deployment.run("init --anchor n1");
+    deployment.run("ops init --anchor n1");
     let stolen = "cp anchor/tls.crt node/tls/node.crt && cp anchor/tls.key node/tls/node.key";
     assert!(shell(&root.join("hosts/n1"), stolen).status.success());
-    let (_, text) = deployment.attempt("config check deployment/hosts/n1/node/node.toml");
+    let (_, text) = deployment.attempt("ops config check deployment/hosts/n1/node/node.toml");
     assert!(text.contains("rejected by other members"), "{text}");
 }
 
@@ -160,7 +161,7 @@ fn later_runs_lose_no_secret_and_no_edit_and_reuse_no_node_id() {
     assert!(deployment.run(FIRST).contains("is up to date"));
     assert_eq!(deployment.files(), first);
 
-    deployment.run("init --renew");
+    deployment.run("ops init --renew");
     let mut renewed = deployment.files();
     renewed.retain(|name, text| first[name] != *text && name != "plan.json");
     let is_certificate = |name: &String| name.ends_with("tls.crt") || name.ends_with("node.crt");
@@ -168,7 +169,7 @@ fn later_runs_lose_no_secret_and_no_edit_and_reuse_no_node_id() {
 
     let edited = "hosts/logs/feed/client.toml";
     deployment.write(edited, "# mine\n");
-    let text = deployment.run("init --replace n3 --replace ai=ai2 n4");
+    let text = deployment.run("ops init --replace n3 --replace ai=ai2 n4");
     for expected in [
         "cluster remove 3 ",
         "cluster add n3:7401",
@@ -198,7 +199,7 @@ fn later_runs_lose_no_secret_and_no_edit_and_reuse_no_node_id() {
 
     // A changed key reaches its copies, and the earlier one is not lost.
     deployment.write("tenant/tenant.key", "wrapped by a KMS\n");
-    deployment.run("init");
+    deployment.run("ops init");
     let now = deployment.files();
     let copy = "hosts/ai2/gateway/tenant.key";
     assert_eq!(now[copy], "wrapped by a KMS\n");
@@ -207,9 +208,9 @@ fn later_runs_lose_no_secret_and_no_edit_and_reuse_no_node_id() {
         first["tenant/tenant.key"]
     );
 
-    let text = deployment.run("init --replace n1 --replace n2");
+    let text = deployment.run("ops init --replace n1 --replace n2");
     assert!(text.contains("has no majority"), "{text}");
-    let text = deployment.run("init --replace n1 --replace n2 --replace n3 --remove n4");
+    let text = deployment.run("ops init --replace n1 --replace n2 --replace n3 --remove n4");
     assert!(
         text.contains("restore a backup") && !text.contains("cluster add"),
         "{text}"
@@ -221,7 +222,7 @@ fn invalid_input_or_a_missing_key_changes_nothing() {
     let deployment = Deployment::new();
     let refuses = |words: &str, status: i32, expected: &str| {
         let before = deployment.files();
-        let (code, text) = deployment.attempt(&format!("init {words}"));
+        let (code, text) = deployment.attempt(&format!("ops init {words}"));
         assert!(
             code == Some(status) && text.contains(expected),
             "{words}: {text}"
@@ -268,7 +269,7 @@ fn under_compose_the_backup_is_prepared_to_run_in_the_anchor() {
     let deployment = Deployment(tempfile::tempdir().unwrap());
     let hosts = "--anchor anchor --backup backup n1";
     deployment.run(&format!(
-        "init --platform compose --origin log.example/a --tenant acme {hosts}"
+        "ops init --platform compose --origin log.example/a --tenant acme {hosts}"
     ));
 
     let services = deployment.read("operator/services.toml");
@@ -317,21 +318,21 @@ fn the_next_run_finishes_an_interrupted_one_and_reports_its_changes() {
     }
 
     deployment.write("operator/policy", "keyset log.example/a 1 keys\n");
-    deployment.run("init");
+    deployment.run("ops init");
     let files = deployment.files();
     assert!(secrets.iter().all(|(name, text)| files[name] == *text));
-    deployment.run("config check deployment/hosts/n2/node/node.toml");
+    deployment.run("ops config check deployment/hosts/n2/node/node.toml");
 
-    let replace = "init --replace n3=n4 --replace ai=ai2";
+    let replace = "ops init --replace n3=n4 --replace ai=ai2";
     let mut text = deployment.interrupt(replace, "hosts/n4/node/node.toml");
-    text += &deployment.run("init");
+    text += &deployment.run("ops init");
     for expected in ["n1 n2 logs n4 ai2", "cluster remove 3", "cluster add n4"] {
         assert!(text.contains(expected), "{expected}: {text}");
     }
 
     // No file of an interrupted run counts as an edit, but the operator's own certificate does.
     deployment.write("hosts/ai2/gateway/tls.crt", "from a public CA\n");
-    let text = deployment.run("init --renew");
+    let text = deployment.run("ops init --renew");
     assert!(text.starts_with("wrote 5 files"), "{text}");
     assert!(text.contains("gateway/tls.crt` is your own"), "{text}");
     assert!(

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use candor_admin::ca::is_accepted;
-use candor_node::principal::token_line;
+use candor_node::api::tokens::token_line;
 
 use super::{Deployment, shell};
 
@@ -39,14 +39,14 @@ fn each_step_of_a_rotation_works_with_the_one_before_and_the_last_ends_the_old_c
     let first = deployment.files();
     let all = [6, 10];
     assert_eq!(accepted(&first, &first), all);
-    deployment.refuses("init --rotate-ca finish", "`--rotate-ca start`");
+    deployment.refuses("ops init --rotate-ca finish", "`--rotate-ca start`");
 
     // Nobody knows what is revoked unless the cluster can be asked.
     shell(
         deployment.0.path(),
         "mv deployment/operator/operator.token safe",
     );
-    deployment.refuses("init --rotate-tokens start", "`--replace-revoked`");
+    deployment.refuses("ops init --rotate-tokens start", "`--replace-revoked`");
     shell(
         deployment.0.path(),
         "mv safe deployment/operator/operator.token",
@@ -60,7 +60,7 @@ fn each_step_of_a_rotation_works_with_the_one_before_and_the_last_ends_the_old_c
             ""
         };
         deployment.run(&format!(
-            "init --rotate-ca {step} --rotate-tokens {step}{consent}"
+            "ops init --rotate-ca {step} --rotate-tokens {step}{consent}"
         ));
         let after = deployment.files();
         for (users, checkers) in [(&before, &after), (&after, &before), (&after, &after)] {
@@ -69,9 +69,12 @@ fn each_step_of_a_rotation_works_with_the_one_before_and_the_last_ends_the_old_c
         before = after;
 
         if step == "start" {
-            deployment.refuses("init --rotate-tokens finish", "`--rotate-tokens switch`");
+            deployment.refuses(
+                "ops init --rotate-tokens finish",
+                "`--rotate-tokens switch`",
+            );
             shell(deployment.0.path(), "mv deployment/next-tokens safe");
-            deployment.refuses("init --rotate-tokens switch", "bring it back");
+            deployment.refuses("ops init --rotate-tokens switch", "bring it back");
             shell(deployment.0.path(), "mv safe deployment/next-tokens");
         }
     }
@@ -83,7 +86,7 @@ fn each_step_of_a_rotation_works_with_the_one_before_and_the_last_ends_the_old_c
     // A repeated `finish` leaves a CA alone that awaits the next rotation.
     deployment.write("offline/next-ca.crt", "the company's\n");
     let finished = deployment.files();
-    deployment.run("init --rotate-ca finish --rotate-tokens finish");
+    deployment.run("ops init --rotate-ca finish --rotate-tokens finish");
     assert_eq!(deployment.files(), finished);
-    deployment.refuses("init --rotate-ca switch", "`--rotate-ca start`");
+    deployment.refuses("ops init --rotate-ca switch", "`--rotate-ca start`");
 }

@@ -54,7 +54,7 @@ fn configure(folder: &Path, first: u16, more: &str) {
 
 fn start(folder: &Path) -> KillOnDrop {
     let mut command = candor(folder);
-    command.args(["node", "--config", "node.toml"]);
+    command.args(["ops", "node", "--config", "node.toml"]);
     command.stdin(Stdio::null()).stderr(log(folder, "log"));
     KillOnDrop(command.spawn().unwrap())
 }
@@ -67,7 +67,7 @@ fn sighup_reloads_the_tokens_and_the_log_filter() {
     let configure =
         |filter: &str| configure(folder, first, &format!("[log]\nfilter = \"{filter}\""));
     let token = || {
-        let words = "keys token --file tokens --tenant a --actor b --rights audit-all";
+        let words = "ops keys token --file tokens --tenant a --actor b --rights audit-all";
         let output = candor(folder).args(words.split(' ')).output().unwrap();
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     };
@@ -110,9 +110,9 @@ fn a_node_loads_its_configured_log_keys_waits_quietly_and_reports_readiness() {
         let output = candor(folder).args(words.split(' ')).output().unwrap();
         (output.status.code(), output_text(&output))
     };
-    let health = || run("health --config node.toml");
-    run("keys generate --origin log.example/a --out log.key");
-    run("keys token --file tokens --tenant a --actor b --rights operate --out operator.token");
+    let health = || run("ops health --config node.toml");
+    run("ops keys generate --origin log.example/a --out log.key");
+    run("ops keys token --file tokens --tenant a --actor b --rights operate --out operator.token");
     configure(folder, first, "log = \"log.key\"");
 
     let (code, text) = health();

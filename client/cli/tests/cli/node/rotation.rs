@@ -15,8 +15,8 @@ use candor_ledger::policy::Policy;
 use candor_ledger::signature::{CosignerKey, SigningKeys};
 use candor_local::load::{Load, Pacer, RoundContext, Workload};
 use candor_local::{Cluster, Setup, WAIT_TIMEOUT, directories};
+use candor_node::api::principal::Right;
 use candor_node::cluster::keys::authorization::authorize;
-use candor_node::principal::Right;
 use candor_test_support::witnessed::with_witnesses;
 use tokio::sync::RwLock;
 use tokio::task::{JoinHandle, block_in_place};
@@ -62,8 +62,8 @@ async fn two_rotations_under_load_survive_killed_leaders_and_the_first_policy_ve
         "record add loan-1 --field model=m --field prediction=no",
     );
     run(&cluster, "evidence decision:loan-1 --out old.json");
-    run(&cluster, "receipt 0 --out old.receipt");
-    run(&cluster, "export --out old-export");
+    run(&cluster, "prove receipt 0 --out old.receipt");
+    run(&cluster, "prove range --out old-export");
 
     let clients = [cluster.client("service-a").unwrap()];
     let pacer = Pacer::new(Duration::from_millis(40));
@@ -155,7 +155,10 @@ async fn first_rotation(cluster: &mut Cluster, load: &mut Load<Records>) {
     let (leader, rotating) = start_rotation(cluster, rotation(&current, &next, &[]), 2).await;
     rotating.abort();
     restart(cluster, leader, load).await;
-    let report = run(cluster, "keys rotate --current log.key --next second.key");
+    let report = run(
+        cluster,
+        "ops keys rotate --current log.key --next second.key",
+    );
     assert!(
         report.contains("node 2: has the new keys; replace"),
         "{report}"
@@ -169,7 +172,7 @@ async fn add_late_node(cluster: &mut Cluster) {
     fs::set_permissions(&passphrase, fs::Permissions::from_mode(0o600)).unwrap();
     run(
         cluster,
-        "keys encrypt second.key --passphrase-file passphrase --out second.age",
+        "ops keys encrypt second.key --passphrase-file passphrase --out second.age",
     );
     configure_keys(
         cluster,
@@ -233,7 +236,7 @@ async fn second_rotation(cluster: &mut Cluster, load: &mut Load<Records>) {
         alarms.contains("missed a rotation").then_some(())
     })
     .await;
-    let report = run(cluster, "keys rotate --next third.key");
+    let report = run(cluster, "ops keys rotate --next third.key");
     assert!(report.contains("node 4: has the new keys"), "{report}");
     until_ready(cluster, LATE).await;
 }
@@ -241,7 +244,7 @@ async fn second_rotation(cluster: &mut Cluster, load: &mut Load<Records>) {
 fn the_first_policy_verifies_everything(cluster: &Cluster) {
     run(cluster, "evidence decision:loan-1 --out new.json");
     run(cluster, "evidence renew old.json --out renewed.json");
-    run(cluster, "export --out export");
+    run(cluster, "prove range --out export");
     let config = fs::read_to_string(cluster.root().join("client.toml")).unwrap();
     let config = config.replace("service-a.token", "backup.token");
     fs::write(cluster.root().join("backup.toml"), config).unwrap();
@@ -265,8 +268,8 @@ fn the_first_policy_verifies_everything(cluster: &Cluster) {
     let newest = reported.lines().filter(|line| !line.contains(" until "));
     let newest: Vec<_> = newest.collect();
     fs::write(cluster.root().join("newest"), newest.join("\n") + "\n").unwrap();
-    run(cluster, "audit verify renewed.json --trust newest");
-    fail(cluster, "audit verify old.json --trust newest");
+    run(cluster, "verify renewed.json --trust newest");
+    fail(cluster, "verify old.json --trust newest");
 
     let old = fs::read_to_string(cluster.root().join("old.json")).unwrap();
     fs::write(
@@ -346,17 +349,20 @@ async fn retired_keys_are_refused(cluster: &Cluster, client: &Client) {
         forge("log.key").encode(),
     )
     .unwrap();
-    let refused = fail(cluster, "checkpoint --since forged.note");
+    let refused = fail(cluster, "prove checkpoint --since forged.note");
     assert!(
         refused.contains("does not meet the trust policy"),
         "{refused}"
     );
 
-    let refused = fail(cluster, "keys rotate --current third.key --next second.key");
+    let refused = fail(
+        cluster,
+        "ops keys rotate --current third.key --next second.key",
+    );
     assert!(refused.contains("cannot return"), "{refused}");
     let refused = fail(
         cluster,
-        "keys rotate --current second.key --next fourth.key",
+        "ops keys rotate --current second.key --next fourth.key",
     );
     assert!(refused.contains("is in force"), "{refused}");
     assert!(!cluster.root().join("fourth.key").exists());
@@ -484,7 +490,7 @@ fn generate(cluster: &Cluster, file: &str) -> SigningKeys {
     let origin = keys(cluster, "log.key").key_set().origin().to_owned();
     run(
         cluster,
-        &format!("keys generate --origin {origin} --out {file}"),
+        &format!("ops keys generate --origin {origin} --out {file}"),
     );
     keys(cluster, file)
 }

@@ -29,15 +29,15 @@ fn fail(folder: &Path, words: &str, expected: &str) -> String {
 }
 
 fn create_wrapped_keys(folder: &Path) {
-    run(folder, "keys generate --origin log.example/a --out log");
+    run(folder, "ops keys generate --origin log.example/a --out log");
     run(
         folder,
-        "keys generate --purpose tenant --tenant a --out ring",
+        "ops keys generate --purpose tenant --tenant a --out ring",
     );
     let grant = "--tenant a --actor b --rights operate,read,write,audit";
     run(
         folder,
-        &format!("keys token --file tokens {grant} --out operator.token"),
+        &format!("ops keys token --file tokens {grant} --out operator.token"),
     );
     let wrap = "for f in log ring; do base64 < $f | tr A-Za-z N-ZA-Mn-za-m > $f.kms && rm $f; done";
     assert!(shell(folder, wrap).status.success());
@@ -79,31 +79,31 @@ fn wrapped_keys_are_used_and_rotated_without_ever_reaching_the_disk() {
     let before = fs::read(folder.join("ring.kms")).unwrap();
     fail(
         folder,
-        "keys tenant rotate",
+        "ops keys tenant rotate",
         "set `tenant_key_wrap_command`",
     );
     with_wrap(r#"["echo", "something else"]"#);
     fail(
         folder,
-        "keys tenant rotate",
+        "ops keys tenant rotate",
         "does not unwrap to the same keys",
     );
     assert_eq!(fs::read(folder.join("ring.kms")).unwrap(), before);
     with_wrap(ROT13);
-    run(folder, "keys tenant rotate");
+    run(folder, "ops keys tenant rotate");
 
     let commands = format!("--unwrap-command {ROT13} --wrap-command {ROT13}");
     run(
         folder,
-        &format!("keys rotate --current log.kms --next next.kms {commands}"),
+        &format!("ops keys rotate --current log.kms --next next.kms {commands}"),
     );
 
     // The node still has the old file, and finds the new keys in its directory.
     drop(node);
-    run(folder, "node recover --config node.toml");
+    run(folder, "ops node recover --config node.toml");
     let _node = start(folder);
     wait_until("the node is ready", || {
-        attempt(folder, "health --config node.toml").0
+        attempt(folder, "ops health --config node.toml").0
     });
     run(
         folder,
@@ -150,7 +150,7 @@ fn a_command_that_fails_is_named_and_its_error_has_no_secret() {
         };
         let keys = format!("unwrap_command = {command}\nunwrap_timeout_ms = {timeout}");
         configure(folder, 1, &format!("log = \"log.kms\"\n{keys}"));
-        let text = fail(folder, "config check node.toml", expected);
+        let text = fail(folder, "ops config check node.toml", expected);
         assert!(
             text.contains("keys.unwrap_command") && !text.contains(&secret),
             "{text}"
@@ -159,7 +159,7 @@ fn a_command_that_fails_is_named_and_its_error_has_no_secret() {
 
     let unwrap = format!("tenant_key_unwrap_command = {ROT13}");
     configure_client(folder, 1, &unwrap);
-    fail(folder, "keys tenant show", "needs `tenant_key_file`");
+    fail(folder, "ops keys tenant show", "needs `tenant_key_file`");
     configure_client(
         folder,
         1,
@@ -167,7 +167,9 @@ fn a_command_that_fails_is_named_and_its_error_has_no_secret() {
     );
     shell(folder, "mkdir .candor-dev && mv client.toml .candor-dev");
 
-    let output = candor(folder).args(["keys", "tenant", "show"]).output();
+    let output = candor(folder)
+        .args(["ops", "keys", "tenant", "show"])
+        .output();
     let text = output_text(&output.unwrap());
     assert!(text.contains("is not run from"), "{text}");
     assert!(!folder.join(".candor-dev/runs").exists());

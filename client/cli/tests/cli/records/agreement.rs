@@ -75,15 +75,15 @@ async fn search_erasure_and_proof_agree_on_every_record_that_is_accepted() {
     tenant.round().await;
     run(
         root,
-        "keys tenant auditor --out first.key --config keyed.toml",
+        "ops keys tenant auditor --out first.key --config keyed.toml",
     );
-    run(root, "keys tenant rotate --config keyed.toml");
+    run(root, "ops keys tenant rotate --config keyed.toml");
     tenant.round().await;
 
     // An auditor needs every key, from one file or several.
     run(
         root,
-        "keys tenant auditor --out both.key --config keyed.toml",
+        "ops keys tenant auditor --out both.key --config keyed.toml",
     );
     let person = SPELLINGS[0][0];
     tenant.json(&[
@@ -98,7 +98,7 @@ async fn search_erasure_and_proof_agree_on_every_record_that_is_accepted() {
     let replay = format!("grpc://{}", cluster.client_address(1));
     let verify = |keys: &[&str]| {
         let mut command = candor(root);
-        command.args(["audit", "verify", "proof.json", "--trust", "policy"]);
+        command.args(["verify", "proof.json", "--trust", "policy"]);
         command.args(["--person", person, "--replay", &replay]);
         command.args(["--token-file", "anchor.token"]);
         let keys = keys.iter().flat_map(|key| ["--tenant-key", key]);

@@ -131,7 +131,7 @@ impl Trial {
         let root = cluster.root();
         run(
             root,
-            "keys generate --purpose tenant --tenant acme --out ring.key",
+            "ops keys generate --purpose tenant --tenant acme --out ring.key",
         );
         let keyless = fs::read_to_string(root.join("client.toml")).unwrap();
         let settings = format!("tenant_key_file = \"ring.key\"\n{keyless}");

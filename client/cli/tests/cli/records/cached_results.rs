@@ -6,7 +6,7 @@ use std::path::Path;
 use candor_ledger::entry::reserved;
 use candor_ledger::rules::{RULES_V1, RULES_V5};
 use candor_local::{Cluster, Setup};
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use serde_json::Value;
 
 use super::completeness::start_anchor;
@@ -35,7 +35,7 @@ async fn cluster(setup: Setup) -> Cluster {
 /// Caches a result for a decision, and returns its fingerprint.
 fn set(root: &Path, prompt: &str, decision: &str) -> String {
     let fields = "--model-name m --model-version 1 --hardware-class c --ttl 1h";
-    let line = format!("set output {fields} --prompt {prompt} --decision {decision}");
+    let line = format!("cache set output {fields} --prompt {prompt} --decision {decision}");
     run(root, &line).lines().next().unwrap().to_owned()
 }
 
@@ -75,7 +75,7 @@ async fn the_evidence_of_an_older_value_says_what_it_can_prove() {
     let root = cluster.root();
     run(
         root,
-        "keys generate --purpose tenant --tenant acme --out ring.key",
+        "ops keys generate --purpose tenant --tenant acme --out ring.key",
     );
     let keyless = fs::read_to_string(root.join("client.toml")).unwrap();
     let keyed = format!("tenant_key_file = \"ring.key\"\n{keyless}");
@@ -86,7 +86,7 @@ async fn the_evidence_of_an_older_value_says_what_it_can_prove() {
     run(root, "cluster upgrade");
     set(root, "a", "loan-17");
     run(root, &format!("cache revoke {fingerprint} --reason wrong"));
-    let again = "set output --model-name m --model-version 1 --hardware-class c --prompt a";
+    let again = "cache set output --model-name m --model-version 1 --hardware-class c --prompt a";
     assert_contains(&run_failing(root, again), &["output_revoked"]);
 
     let evidence = format!("evidence {fingerprint} --out e.json");

@@ -10,7 +10,7 @@ use candor_ledger::entry::{Entry, Subject, reserved};
 use candor_ledger::index::{IndexEvidence, Run};
 use candor_ledger::tree::empty_root;
 use candor_local::{Cluster, WAIT_TIMEOUT};
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use serde_json::Value;
 
 use super::{assert_contains, command, run, run_failing};
@@ -52,7 +52,7 @@ pub(super) async fn cluster(rules: u32) -> (Cluster, u16) {
     .unwrap();
     run(
         root,
-        "keys generate --purpose tenant --tenant acme --out tenant.key",
+        "ops keys generate --purpose tenant --tenant acme --out tenant.key",
     );
 
     let anchor = "client = \"anchor-client.toml\"\nstate = \"anchor\"\n[index]\n";
@@ -65,7 +65,7 @@ pub(super) async fn cluster(rules: u32) -> (Cluster, u16) {
 }
 
 fn switch_to_tls(root: &Path, port: u16) {
-    run(root, "certs init localhost");
+    run(root, "ops certs init localhost");
     let edit = |name: &str, old: &str, new: &str| {
         let text = fs::read_to_string(root.join(name)).unwrap();
         fs::write(root.join(name), text.replace(old, new)).unwrap();
@@ -114,7 +114,7 @@ fn find(root: &Path, filter: &str) -> Vec<String> {
 fn verify(root: &Path, flags: &str, status: i32, parts: &[&str]) {
     let output = command(
         root,
-        &format!("audit verify proof.json --trust policy --verbose {flags}"),
+        &format!("verify proof.json --trust policy --verbose {flags}"),
     );
     let text = output_text(&output);
     assert_eq!(output.status.code(), Some(status), "{flags}: {text}");

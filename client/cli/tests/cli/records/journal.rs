@@ -14,7 +14,7 @@ use candor_client::{
 use candor_journal::{DeadLetters, Journal, PendingRecord, Recorder};
 use candor_ledger::entry::Subject;
 use candor_local::WAIT_TIMEOUT;
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use serde_json::{Value, json};
 
 use super::{HOUR, assert_contains, command, find_text, run, run_failing};

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use serde_json::Value;
 
 use super::{assert_contains, cluster, command, run, run_failing};
@@ -117,7 +117,7 @@ async fn an_import_is_retracted_once_by_a_writer_and_can_then_be_repeated() {
         &["4 retracted (2 decision, 2 outcome)"],
     );
     assert_contains(&run(root, &retract), &["0 retracted, 4 already"]);
-    run(root, "export --out export");
+    run(root, "prove range --out export");
 
     let audited = command(root, "audit mandates export --trust policy");
     let parts = [
@@ -149,7 +149,7 @@ async fn a_corrected_import_shows_its_model_once_and_an_erasure_names_the_retrac
     )
     .unwrap();
 
-    let approved = command(root, "mandate approve m/1 mandate.json").stderr;
+    let approved = command(root, "model approve m/1 mandate.json").stderr;
     assert_contains(&String::from_utf8_lossy(&approved), &["from 0 to 1"]);
     fs::write(root.join("rows.csv"), "id,holder,broker\n1,p-7,b-2\n").unwrap();
     let import = "record import rows.csv --set model=m --map person=";

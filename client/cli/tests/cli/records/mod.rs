@@ -14,7 +14,7 @@ use candor_client::{
 use candor_ledger::entry::Subject;
 use candor_local::directories::list_files;
 use candor_local::{Cluster, WAIT_TIMEOUT};
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 
 mod agreement;
 mod cache_property;

@@ -86,7 +86,7 @@ async fn a_person_is_erased_across_a_new_tenant_key_except_under_a_hold() {
 
     run(
         root,
-        "keys generate --purpose tenant --tenant acme --out tenant.key",
+        "ops keys generate --purpose tenant --tenant acme --out tenant.key",
     );
     let config = root.join("client.toml");
     let settings = "tenant_key_file = \"tenant.key\"\npermanent_fields = [\"branch\"]\n";

@@ -10,7 +10,7 @@ use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
 use candor_local::Setup;
 use candor_local::directories::list_files;
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use candor_records::privacy::intake_policy;
 use serde_json::{Value, json};
 

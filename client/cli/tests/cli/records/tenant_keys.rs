@@ -25,7 +25,7 @@ fn configure(root: &Path, name: &str) {
 
 fn generate(root: &Path, name: &str) {
     let flags = "--purpose tenant --tenant acme --out";
-    run(root, &format!("keys generate {flags} {name}.key"));
+    run(root, &format!("ops keys generate {flags} {name}.key"));
     configure(root, name);
 }
 
@@ -73,10 +73,10 @@ async fn after_two_rotations_one_erasure_reaches_the_contents_under_all_three_ke
 
     let first = snapshot(root, "first");
     let mut records = vec![add(&first, "1", &["Ann"]).await.unwrap()];
-    run(root, "keys tenant rotate --config ring.toml");
+    run(root, "ops keys tenant rotate --config ring.toml");
     let second = snapshot(root, "second");
     records.push(add(&second, "2", &["bob", " ANN"]).await.unwrap());
-    run(root, "keys tenant rotate --config ring.toml");
+    run(root, "ops keys tenant rotate --config ring.toml");
     let third = client(root, "ring");
     records.push(add(&third, "3", &["ann"]).await.unwrap());
 
@@ -100,7 +100,10 @@ async fn after_two_rotations_one_erasure_reaches_the_contents_under_all_three_ke
     // A client that has run since before the rotations knows that it cannot answer.
     let error = first.pseudonyms("ann").await.unwrap_err().to_string();
     assert_contains(&error, &[&key_id(&second), &key_id(&third)]);
-    run(root, "keys tenant auditor --config ring.toml --out au.key");
+    run(
+        root,
+        "ops keys tenant auditor --config ring.toml --out au.key",
+    );
     configure(root, "au");
     let find = "record find --person ann --config au.toml";
     assert_contains(&run(root, find), &["3 found"]);
@@ -143,7 +146,10 @@ async fn a_key_that_is_unregistered_retired_or_missing_is_named() {
     let keyless = cluster.client("service-a").unwrap();
     let refusal = add(&keyless, "2", &[]).await.unwrap_err();
     assert_contains(&refusal, &[&key_id(&first), "has none"]);
-    run(root, "keys tenant register stray.key --config ring.toml");
+    run(
+        root,
+        "ops keys tenant register stray.key --config ring.toml",
+    );
     let foreign = add(&stray, "2", &["ann"]).await.unwrap();
 
     let erase = format!("{ERASE} ann --config first.toml");
@@ -152,7 +158,7 @@ async fn a_key_that_is_unregistered_retired_or_missing_is_named() {
     assert!(!is_readable(&first, &own).await && is_readable(&stray, &foreign).await);
     assert_contains(&run(root, &format!("{erase} {lost}")), &["which is lost"]);
 
-    let rotate = "keys tenant rotate --config";
+    let rotate = "ops keys tenant rotate --config";
     assert_contains(
         &run_failing(root, &format!("{rotate} first.toml")),
         &[&lost],
@@ -168,7 +174,7 @@ async fn a_key_that_is_unregistered_retired_or_missing_is_named() {
     assert_eq!(mode.mode() & 0o777, 0o600);
     assert!(!root.join("ring.key.next").exists());
 
-    let retire = "keys tenant retire --config ring.toml";
+    let retire = "ops keys tenant retire --config ring.toml";
     run_failing(root, &format!("{retire} {next}"));
     run(root, &format!("{retire} {}", key_id(&first)));
     let refusal = add(&first, "3", &["ann"]).await.unwrap_err();
@@ -182,8 +188,11 @@ async fn pages_are_newest_first_across_keys_and_settings_of_case() {
     generate(root, "ring");
     let old = snapshot(root, "old");
     let mut expected = vec![add(&old, "0", &["Ann"]).await.unwrap().seq()];
-    run(root, "keys tenant rotate --config ring.toml");
-    run(root, "keys tenant set --fold-case false --config ring.toml");
+    run(root, "ops keys tenant rotate --config ring.toml");
+    run(
+        root,
+        "ops keys tenant set --fold-case false --config ring.toml",
+    );
     let new = client(root, "ring");
 
     // Each client fills more than one page, and their entries alternate.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use candor_ledger::time::Micros;
 use candor_local::{Cluster, Setup};
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use serde_json::{Value, json};
 
 use crate::backup::{refused, run, spawn, until, wait_for};
@@ -42,7 +42,10 @@ impl Services {
             key.unwrap()
         );
         fs::write(root.join("anchor.toml"), anchor).unwrap();
-        let policy = run(root, "anchor policy --config anchor.toml --trust policy");
+        let policy = run(
+            root,
+            "ops anchor policy --config anchor.toml --trust policy",
+        );
         fs::write(root.join("auditor.policy"), policy).unwrap();
 
         let root = root.to_owned();
@@ -75,7 +78,7 @@ impl Services {
             endpoints.join(" ").replace("http:", "grpc:"),
             self.port
         );
-        let feed = "feed --cursor cursor --out ledger.jsonl --config feed.toml";
+        let feed = "ops feed --cursor cursor --out ledger.jsonl --config feed.toml";
         let mut console = self.console("serve --listen 127.0.0.1:0");
         console
             .stdout(Stdio::null())
@@ -86,7 +89,7 @@ impl Services {
             KillOnDrop(console.spawn().unwrap()),
             self.gateway(1),
             self.gateway(2),
-            spawn(candor(root), "anchor --config anchor.toml"),
+            spawn(candor(root), "ops anchor --config anchor.toml"),
         ]
     }
 
@@ -95,7 +98,7 @@ impl Services {
         let mut command = candor(&self.root);
         command.env("CANDOR_CONFIG", format!("gateway-{number}.toml"));
         let arguments = format!(
-            "gateway --upstream http://127.0.0.1:1/v1 --keep-contents --folder journal-{number} \
+            "gateway --upstream http://127.0.0.1:1/v1 --store-content --folder journal-{number} \
              --listen 127.0.0.1:{}",
             self.port + number
         );

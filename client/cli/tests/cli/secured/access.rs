@@ -26,13 +26,13 @@ fn restart_with(cluster: &mut Cluster, id: usize, from: &str, to: &str) {
     let config = fs::read_to_string(cluster.config(id)).unwrap();
     fs::write(cluster.config(id), config.replace(from, to)).unwrap();
     cluster.start(id);
-    cluster.until(&format!("health --config node-{id}.toml"), "ready\n");
+    cluster.until(&format!("ops health --config node-{id}.toml"), "ready\n");
 }
 
 #[test]
 fn a_token_is_revoked_on_every_node_and_access_leaves_a_trail() {
     let mut cluster = start_cluster(3, 3);
-    cluster.run("keys token --file tokens --tenant _cluster --actor officer --rights read --out officer.token");
+    cluster.run("ops keys token --file tokens --tenant _cluster --actor officer --rights read --out officer.token");
     configure_client(
         &cluster,
         "officer",
@@ -48,7 +48,7 @@ fn a_token_is_revoked_on_every_node_and_access_leaves_a_trail() {
         );
     };
     trail(&cluster, "token_added");
-    cluster.run("export --config client.toml --out export");
+    cluster.run("prove range --config client.toml --out export");
     trail(&cluster, "list_range");
 
     cluster.run("cluster --config client.toml revoke-token --token service.token");
@@ -61,7 +61,7 @@ fn a_token_is_revoked_on_every_node_and_access_leaves_a_trail() {
             "token_file = \"service.token\"",
         );
         cluster.until(
-            "checkpoint --config stolen.toml",
+            "prove checkpoint --config stolen.toml",
             "was revoked for the whole cluster",
         );
     }
@@ -76,12 +76,11 @@ fn a_token_is_revoked_on_every_node_and_access_leaves_a_trail() {
     assert!(mistyped.contains("not in the token file"), "{mistyped}");
 
     // Change the token file of one node only, and restart that node with it.
-    fs::copy(
-        cluster.folder().join("tokens"),
-        cluster.folder().join("other"),
-    )
-    .unwrap();
-    cluster.run("keys revoke --file other --actor officer");
+    let tokens = fs::read_to_string(cluster.folder().join("tokens")).unwrap();
+    let others = tokens
+        .split_inclusive('\n')
+        .filter(|line| !line.contains(" officer "));
+    fs::write(cluster.folder().join("other"), others.collect::<String>()).unwrap();
     restart_with(&mut cluster, 3, "\"tokens\"", "\"other\"");
     trail(&cluster, "token_removed");
     cluster.until(
@@ -93,12 +92,12 @@ fn a_token_is_revoked_on_every_node_and_access_leaves_a_trail() {
 #[test]
 fn with_a_client_ca_only_its_certificates_identify_clients() {
     let mut cluster = start_cluster(4, 1);
-    cluster.run("certs client before");
-    cluster.run("certs client-ca");
-    cluster.run("certs client after");
+    cluster.run("ops certs client before");
+    cluster.run("ops certs client-ca");
+    cluster.run("ops certs client after");
     for name in ["before", "after"] {
         cluster.run(&format!(
-            "keys token --file tokens --tenant acme --actor {name} --rights read --certificate-name {name}"
+            "ops keys token --file tokens --tenant acme --actor {name} --rights read --certificate-name {name}"
         ));
         let files = format!(
             "certificate_file = \"certs/{name}/client.crt\"\nkey_file = \"certs/{name}/client.key\""
@@ -107,7 +106,7 @@ fn with_a_client_ca_only_its_certificates_identify_clients() {
     }
 
     cluster.until(
-        "checkpoint --config before.toml",
+        "prove checkpoint --config before.toml",
         "ledger.example.com/audit",
     );
     restart_with(
@@ -116,8 +115,8 @@ fn with_a_client_ca_only_its_certificates_identify_clients() {
         "[tls]\n",
         "[tls]\nclient_ca = \"certs/client-ca.crt\"\n",
     );
-    cluster.run("checkpoint --config after.toml");
-    cluster.refused("checkpoint --config before.toml --timeout 1s");
+    cluster.run("prove checkpoint --config after.toml");
+    cluster.refused("prove checkpoint --config before.toml --timeout 1s");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -182,7 +181,7 @@ fn a_node_signs_with_encrypted_keys_and_leaves_no_plain_copy() {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
     }
 
-    cluster.run("keys encrypt log.key --passphrase-file passphrase --out log.age");
+    cluster.run("ops keys encrypt log.key --passphrase-file passphrase --out log.age");
     let plain = cluster.folder().join("node-1/keys/log.key");
     fs::remove_file(&plain).unwrap();
     let keys = "[keys]\nlog = \"log.age\"\npassphrase_file = \"passphrase\"\n";
@@ -200,6 +199,6 @@ fn a_node_signs_with_encrypted_keys_and_leaves_no_plain_copy() {
         config.replace("\"passphrase\"", "\"wrong\""),
     )
     .unwrap();
-    let refused = cluster.refused("config check node-1.toml");
+    let refused = cluster.refused("ops config check node-1.toml");
     assert!(refused.contains("the passphrase is wrong"), "{refused}");
 }

@@ -84,7 +84,9 @@ impl Cluster {
 
     fn start(&mut self, id: usize) {
         let mut command = candor(self.folder());
-        command.args(["node", "--config"]).arg(self.config(id));
+        command
+            .args(["ops", "node", "--config"])
+            .arg(self.config(id));
         command.stderr(log(self.folder(), &format!("node-{id}.log")));
         self.nodes[id - 1] = Some(KillOnDrop(command.spawn().unwrap()));
     }
@@ -120,14 +122,14 @@ fn start_cluster(network: u8, nodes: usize) -> Cluster {
         nodes: [None, None, None],
     };
     let hosts = [1, 2, 3].map(|host| cluster.host(host));
-    cluster.run(&format!("certs init {}", hosts.join(" ")));
-    cluster.run("keys generate --origin ledger.example.com/audit --out log.key");
+    cluster.run(&format!("ops certs init {}", hosts.join(" ")));
+    cluster.run("ops keys generate --origin ledger.example.com/audit --out log.key");
     for (actor, rights) in [
         ("operator", "operate,audit-all"),
         ("service", "read,write,audit"),
     ] {
         cluster.run(&format!(
-            "keys token --file tokens --tenant acme --actor {actor} --rights {rights} --out {actor}.token"
+            "ops keys token --file tokens --tenant acme --actor {actor} --rights {rights} --out {actor}.token"
         ));
     }
 
@@ -141,7 +143,7 @@ fn start_cluster(network: u8, nodes: usize) -> Cluster {
     fs::write(cluster.folder().join("client.toml"), client).unwrap();
     for id in 1..=nodes {
         cluster.run(&format!(
-            "keys install --log-key log.key --folder node-{id}"
+            "ops keys install --log-key log.key --folder node-{id}"
         ));
         cluster.configure(id, id, id);
         cluster.start(id);
@@ -157,16 +159,18 @@ const KEY: &str =
 fn a_tls_cluster_serves_moves_a_member_and_rejects_untrusted_connections() {
     let mut cluster = start_cluster(0, 3);
     fs::write(cluster.folder().join("four"), "4\n").unwrap();
-    cluster.run(&format!("set --config client.toml --ttl 1h {KEY} four"));
+    cluster.run(&format!(
+        "cache set --config client.toml --ttl 1h {KEY} four"
+    ));
     assert!(
         cluster
-            .run(&format!("get --config client.toml {KEY}"))
+            .run(&format!("cache get --config client.toml {KEY}"))
             .contains('4')
     );
 
     // Connections with a different CA, with no CA and without TLS all fail.
-    cluster.run("certs init --folder theirs 127.0.0.1");
-    let get = format!("get --config client.toml --timeout 2s {KEY}");
+    cluster.run("ops certs init --folder theirs 127.0.0.1");
+    let get = format!("cache get --config client.toml --timeout 2s {KEY}");
     let get = format!("{get} --ca theirs/ca.crt");
     cluster.refused(&get);
     // On a busy machine, an attempt can time out before the handshake fails.
@@ -182,15 +186,15 @@ fn a_tls_cluster_serves_moves_a_member_and_rejects_untrusted_connections() {
     // others.
     cluster.nodes[2] = None;
     cluster.configure(3, 4, 3);
-    let refused = cluster.refused("config check node-3.toml");
+    let refused = cluster.refused("ops config check node-3.toml");
     assert!(refused.contains("advertised host `127.0.0.4`"), "{refused}");
-    cluster.run("certs client 127.0.0.4");
+    cluster.run("ops certs client 127.0.0.4");
     let config = fs::read_to_string(cluster.config(3)).unwrap();
     fs::write(cluster.config(3), config.replace("3/node.", "4/client.")).unwrap();
 
-    let refused = cluster.refused("config check node-3.toml");
+    let refused = cluster.refused("ops config check node-3.toml");
     assert!(refused.contains("no subject alternative name"), "{refused}");
-    cluster.run("certs issue 127.0.0.4");
+    cluster.run("ops certs issue 127.0.0.4");
     cluster.configure(3, 4, 4);
     cluster.start(3);
     cluster.until(
@@ -200,7 +204,7 @@ fn a_tls_cluster_serves_moves_a_member_and_rejects_untrusted_connections() {
 
     // The moved node is needed for a majority.
     cluster.nodes[0] = None;
-    cluster.until(&format!("get --config client.toml {KEY}"), "4");
+    cluster.until(&format!("cache get --config client.toml {KEY}"), "4");
 }
 
 #[test]
@@ -211,9 +215,9 @@ fn a_tls_cluster_serves_moves_a_member_and_rejects_untrusted_connections() {
 fn certificates_and_their_authority_are_rotated_while_every_request_succeeds() {
     let mut cluster = start_cluster(1, 3);
     fs::write(cluster.folder().join("four"), "4\n").unwrap();
-    cluster.run(&format!("set --config client.toml {KEY} four"));
+    cluster.run(&format!("cache set --config client.toml {KEY} four"));
     let hosts = [1, 2, 3].map(|host| cluster.host(host));
-    cluster.run(&format!("certs init --folder next {}", hosts.join(" ")));
+    cluster.run(&format!("ops certs init --folder next {}", hosts.join(" ")));
     let at = |name: &str| cluster.folder().join(name);
     let old = at("certs/ca.crt");
     let new = at("next/ca.crt");
@@ -228,7 +232,7 @@ fn certificates_and_their_authority_are_rotated_while_every_request_succeeds() {
     // Each command opens new connections to the nodes it uses.
     let send_requests = |phase: &str| {
         for _ in 0..12 {
-            let got = cluster.run(&format!("get --config client.toml {KEY}"));
+            let got = cluster.run(&format!("cache get --config client.toml {KEY}"));
             assert!(got.contains('4'), "{phase}: {got}");
         }
     };
@@ -250,7 +254,7 @@ fn certificates_and_their_authority_are_rotated_while_every_request_succeeds() {
     cluster.nodes[1] = None;
     cluster.start(2);
     cluster.nodes[0] = None;
-    cluster.until(&format!("get --config client.toml {KEY}"), "4");
+    cluster.until(&format!("cache get --config client.toml {KEY}"), "4");
     let logs = cluster.logs();
     assert!(!logs.contains("cannot be trusted"), "{logs}");
 }

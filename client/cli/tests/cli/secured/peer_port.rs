@@ -126,12 +126,15 @@ async fn the_peer_port_rejects_every_request_from_a_non_member() {
     let cluster = start_cluster(2, 3);
     cluster.run("cluster --config client.toml transfer 1");
     cluster.run("cluster --config client.toml remove 3");
-    cluster.run(&format!("certs issue {}", cluster.host(9)));
+    cluster.run(&format!("ops certs issue {}", cluster.host(9)));
 
     // One CA for nodes and clients, and a client whose name is a member's host.
-    cluster.run("certs client app");
-    cluster.run(&format!("certs client {}", cluster.host(2)));
-    cluster.run(&format!("certs init --folder theirs {}", cluster.host(2)));
+    cluster.run("ops certs client app");
+    cluster.run(&format!("ops certs client {}", cluster.host(2)));
+    cluster.run(&format!(
+        "ops certs init --folder theirs {}",
+        cluster.host(2)
+    ));
     let node = |host| Some(format!("certs/{}/node", cluster.host(host)));
 
     let rpcs = SERVICE

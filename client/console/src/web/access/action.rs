@@ -102,8 +102,8 @@ impl Action {
     /// Fails unless the client's actor may take this action now. It asks the nodes, because the
     /// session and the replica may lack a revocation.
     pub(in crate::web) async fn require(self, client: &Client) -> anyhow::Result<()> {
-        let (caller, roles) = tokio::try_join!(client.caller(), Box::pin(client.roles()))?;
-        Ok(self.check(&caller.unwrap_or_default(), &roles)?)
+        let (caller, roles) = tokio::try_join!(client.whoami(), Box::pin(client.roles()))?;
+        Ok(self.check(&caller, &roles)?)
     }
 
     fn check(self, caller: &Caller, roles: &Roles) -> Result<(), Forbidden> {

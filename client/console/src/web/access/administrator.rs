@@ -25,9 +25,7 @@ impl Console {
     /// Makes an administrator the first approver, unless approvers are named. It happens when they
     /// first approve, because from then on no program's approval counts without the role.
     pub(in crate::web) async fn claim_first_roles(&self, client: &Client) -> anyhow::Result<()> {
-        let Some(caller) = client.caller().await? else {
-            return Ok(());
-        };
+        let caller = client.whoami().await?;
         let roles = client.roles().await?;
         let holds_role = roles.holds(&caller.actor, Role::Administer, NOW);
         let is_administrator = caller.may("write")

@@ -136,7 +136,7 @@ pub(in crate::web) async fn update_roles(
     actor: &str,
     membership: Option<&Membership>,
 ) -> anyhow::Result<()> {
-    let own = console.caller().await?.unwrap_or_default();
+    let own = console.whoami().await?;
     ensure!(
         own.may("sign-in") && (own.may("append") || own.may("write")),
         "the console cannot sign anybody in by their groups: ask an operator to give its token the \

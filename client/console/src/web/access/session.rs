@@ -174,7 +174,7 @@ pub(in crate::web) async fn adopt_link_token(console: &Console, path: &Path) -> 
         .with_context(|| format!("cannot read `{}`", path.display()))?;
     let holder = console.replica.client.caller_as(Some(token.trim())).await;
     match holder.map_err(anyhow::Error::from) {
-        Ok(Some(holder)) if holder.may("audit") => {
+        Ok(holder) if holder.may("audit") => {
             let client = client(console, token.trim()).await?;
             *console.link_client.lock() = Some(client);
             Ok(())
@@ -184,15 +184,15 @@ pub(in crate::web) async fn adopt_link_token(console: &Console, path: &Path) -> 
     }
 }
 
-/// Returns a token's actor and rights, if the nodes tell them.
+/// Returns a token's actor and rights, if a node responds in time.
 pub(in crate::web) async fn caller(client: &Client) -> Option<Caller> {
-    tokio::time::timeout(CALLER_TIMEOUT, client.caller())
+    tokio::time::timeout(CALLER_TIMEOUT, client.whoami())
         .await
         .ok()?
-        .ok()?
+        .ok()
 }
 
-/// Names a token by the start of its line in the token file. Nodes of 0.1.0 name no actor.
+/// Names a token by the start of its line in the token file.
 fn token_name(token: &str) -> String {
     let id = hex::encode(candor_client::access::token_hash(token));
     format!("token {}", id.get(..8).unwrap_or_default())
@@ -219,10 +219,7 @@ pub(in crate::web) async fn client(console: &Console, token: &str) -> anyhow::Re
     let tenant = client.tenant();
     // Another tenant's `audit-all` reads the entries too, but the console would lend it the key to
     // this tenant's persons.
-    let is_own = client
-        .caller()
-        .await?
-        .is_none_or(|caller| caller.tenant == tenant);
+    let is_own = client.whoami().await?.tenant == tenant;
     let can_read = is_own && console.replica.is_readable_by(&client).await?;
     anyhow::ensure!(
         can_read,

@@ -153,9 +153,9 @@ impl Console {
         let is_allowed = match tokio::time::timeout(TOKEN_TIMEOUT, client.caller_as(Some(token)))
             .await
         {
-            Ok(Ok(caller)) => caller.is_some_and(|caller| {
+            Ok(Ok(caller)) => {
                 caller.may("metrics") || (caller.may("audit") && caller.tenant == client.tenant())
-            }),
+            }
             // While no node responds, a token that was allowed stays so.
             Ok(Err(error)) => checked_at.is_some() && !is_token_refused(&error.into()),
             Err(_) => checked_at.is_some(),

@@ -26,8 +26,4 @@ pub(super) fn routes() -> Router<Arc<Console>> {
         )
         .route("/dashboards/{name}", get(dashboards::page))
         .route("/sql", get(queries::sql))
-        // The former paths of three routes, kept for existing links and scripts.
-        .route("/questions", get(queries::list))
-        .route("/questions/{name}", get(queries::run_saved))
-        .route("/sheets/{name}", get(dashboards::page))
 }

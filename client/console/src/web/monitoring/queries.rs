@@ -148,7 +148,7 @@ pub(in crate::web) async fn run_saved(
             return Ok(spreadsheet(&rows, &name)?);
         }
 
-        let bytes = csv(&query.in_csv_order(&rows)?)?;
+        let bytes = csv(&rows)?;
         let name = format!("{name}.csv");
         return Ok(file(bytes, "text/csv; charset=utf-8", &name));
     }

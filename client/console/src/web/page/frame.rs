@@ -103,7 +103,7 @@ pub(in crate::web) async fn provide(
 
     let mut frame = Frame {
         identity,
-        path: navigation::current_path(request.uri().path()),
+        path: request.uri().path().to_owned(),
         params: params.map(|params| params.0).unwrap_or_default(),
         range: Range::default(),
         has_shared_zone: shared_zone.is_some(),

@@ -1,10 +1,5 @@
 //! The side navigation, the tabs of its items, and the former addresses of pages.
 
-use axum::Router;
-use axum::extract::RawQuery;
-use axum::response::Redirect;
-use axum::routing::get;
-
 /// A link in the navigation.
 pub(crate) struct NavigationItem {
     pub(crate) path: &'static str,
@@ -55,45 +50,6 @@ const TABS: [&[Tab]; 4] = [
     &[("/access-request", "A person"), ("/retention", "Retention")],
     &[("/queries", "Saved queries"), ("/sql", "SQL"), ("/entries", "Ledger entries")],
 ];
-
-/// The pages that became part of another: the former path, the current one, and the section.
-const MERGED: [(&str, &str, &str); 12] = [
-    ("/cached-answers", "/cache", "#answers"),
-    ("/checks", "/integrity", ""),
-    ("/dashboards/cache", "/cache", ""),
-    ("/dashboards/models", "/models", ""),
-    ("/dashboards/semantic", "/cache", "#semantic"),
-    ("/drill", "/integrity", "#drill"),
-    ("/savings", "/cache", "#savings"),
-    ("/sheets/cache", "/cache", ""),
-    ("/sheets/models", "/models", ""),
-    ("/sheets/semantic", "/cache", "#semantic"),
-    ("/storage", "/integrity", "#storage"),
-    ("/witnesses", "/integrity", "#witnesses"),
-];
-
-/// Returns the routes that lead from a former page to its successor, with the same parameters.
-pub(in crate::web) fn redirects<S: Clone + Send + Sync + 'static>() -> Router<S> {
-    let add = |router: Router<S>, (former, path, section): (&str, &'static str, &'static str)| {
-        let redirect = move |RawQuery(query): RawQuery| async move {
-            let query = query.map(|query| format!("?{query}")).unwrap_or_default();
-            Redirect::permanent(&format!("{path}{query}{section}"))
-        };
-        router.route(former, get(redirect))
-    };
-    MERGED.into_iter().fold(Router::new(), add)
-}
-
-/// Replaces the former name of a route.
-pub(in crate::web) fn current_path(path: &str) -> String {
-    let renamed = [("/sheets", "/dashboards"), ("/questions", "/queries")];
-    let rename =
-        |(former, current): (&str, &str)| Some(current.to_owned() + path.strip_prefix(former)?);
-    renamed
-        .into_iter()
-        .find_map(rename)
-        .unwrap_or_else(|| path.to_owned())
-}
 
 /// Returns the tabs among which a page is.
 pub(in crate::web) fn tabs_for(path: &str) -> &'static [Tab] {

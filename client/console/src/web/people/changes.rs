@@ -122,10 +122,7 @@ pub(super) async fn set_roles(
             set_displayed_name(&client, actor, form.optional("displayed")).await?;
         }
 
-        let may_issue = client
-            .caller()
-            .await?
-            .is_some_and(|caller| caller.may("admin"));
+        let may_issue = client.whoami().await?.may("admin");
         if member.is_colleague() && may_issue {
             let roles = parse_ticks(&form);
             change_roles(&client, actor, &member.roles, &roles).await?;
@@ -204,7 +201,7 @@ pub(super) async fn take_name(
     let shared = Arc::clone(&console);
     let change = async move {
         let _changing = shared.tasks.settings.lock().await;
-        let former = client.caller().await?.unwrap_or_default();
+        let former = client.whoami().await?;
         ensure!(
             may_take_name(&shared, &former.actor),
             "Nothing was changed: you have a name already."
@@ -228,7 +225,7 @@ pub(super) async fn take_name(
         stored.context("cannot store your token")?;
 
         let named = session::client(&shared, &token).await?;
-        let holder = named.caller().await?.unwrap_or_default();
+        let holder = named.whoami().await?;
         shared
             .sessions
             .update_all_of(&former.actor, &holder, Some(&named));
@@ -251,9 +248,7 @@ pub(in crate::web) async fn mark_taken_name(
     unnamed: &Client,
     named: &Client,
 ) -> anyhow::Result<()> {
-    let Some(named) = named.caller().await? else {
-        return Ok(());
-    };
+    let named = named.whoami().await?;
     let roles = unnamed.roles().await?;
     if named.actor != UNNAMED && roles.first_name(&named.actor, NOW) == named.actor {
         unnamed
@@ -270,7 +265,7 @@ pub(super) async fn create_own_token(
 ) -> Result<Redirect, PageError> {
     let client = submission.user.client.clone();
     let change = async move {
-        let own = client.caller().await?.unwrap_or_default();
+        let own = client.whoami().await?;
         let (token, _) = client.admin().create_token(&own).await?;
 
         let text = "Save this token in your password manager now: it is not shown again. It signs \

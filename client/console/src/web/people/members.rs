@@ -34,7 +34,7 @@ pub(in crate::web) async fn members(
     console: &Console,
     client: &Client,
 ) -> anyhow::Result<Vec<Member>> {
-    let own = console.replica.client.caller().await?.unwrap_or_default();
+    let own = console.replica.client.whoami().await?;
     let mut by_actor = BTreeMap::<String, Member>::new();
     for token in client.admin().tokens().await? {
         let holder = Caller::of(&token);

@@ -277,7 +277,7 @@ async fn grant_expiry_if_needed(
     }
 
     let own = &console.replica.client;
-    let caller = own.caller().await?.context("the nodes are too old")?;
+    let caller = own.whoami().await?;
     let roles = Box::pin(own.roles()).await?;
     if caller.may("admin") || roles.may_expire(&caller.actor) {
         return Ok(None);
@@ -312,12 +312,12 @@ async fn mirror_settings(console: &Console) -> anyhow::Result<()> {
         return Ok(());
     }
 
-    let caller = console.replica.client.caller().await?;
+    let caller = console.replica.client.whoami().await?;
     let schedule = Schedule {
         every_days: wanted.every_days,
         hour: wanted.hour,
         approver: wanted.approver.clone().unwrap_or_default(),
-        acts_as: caller.unwrap_or_default().actor,
+        acts_as: caller.actor,
         enabled_by: version.actor.clone(),
         enabled_at: version.time,
         entry: version.seq.0,

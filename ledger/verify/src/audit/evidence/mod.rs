@@ -31,10 +31,6 @@ pub use proofs::{
     EvidenceFile, HEADS_MAX, LINKS_MAX, Link, LinkedHead, LinkedTimestamp, OutsideProofs,
 };
 
-// Former names.
-#[doc(hidden)]
-pub use self::{EvidenceEntry as ShownEntry, EvidenceValue as ShownValue};
-
 /// The value of `format` in version 1.
 pub const FORMAT: &str = "candor.evidence.v1";
 

@@ -40,8 +40,6 @@ pub mod lifecycle;
 pub(crate) mod members;
 #[doc(hidden)]
 pub mod notes;
-#[doc(hidden)]
-pub use known_trees as outside;
 mod omissions;
 mod report;
 
@@ -52,10 +50,6 @@ pub use members::ROTATED;
 pub use report::{
     ClaimReport, Fault, Finding, Judgement, NoteReport, Outcome, Report, Tests, Verdict,
 };
-
-// Former names.
-#[doc(hidden)]
-pub use self::ExpectedEvidence as Question;
 
 /// The origin, tenant and subject that the auditor requested. Evidence that does not match is
 /// rejected, even if it is genuine.

@@ -196,13 +196,6 @@ impl Finding {
             ..self
         }
     }
-
-    /// The former name of [`Finding::diff`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn but(self, expected: impl fmt::Display, found: impl fmt::Display) -> Self {
-        self.diff(expected, found)
-    }
 }
 
 impl fmt::Display for Finding {

@@ -52,10 +52,6 @@ pub use export::C2spExport;
 pub use parse::{POLICY_GROUPS_MAX, POLICY_KEYS_MAX, POLICY_LEN_MAX, PolicyError, PolicyProblem};
 pub use third_parties::{GENESIS_SIZE, TimestampAuthority, VerifiedHead, Witness};
 
-// Former names.
-#[doc(hidden)]
-pub use self::{NodeCosignature as Vouched, WitnessCosignature as Witnessed};
-
 /// An auditor's trust policy. It must come from the auditor, never from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {

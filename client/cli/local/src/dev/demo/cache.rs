@@ -114,7 +114,7 @@ impl Demo<'_> {
             let tokens_in = stats.input_tokens_saved;
             let tokens_out = stats.output_tokens_saved;
             self.line("cost saved", format!("{} = {tokens_in} x {price_in} / 1,000,000 + {tokens_out} x {price_out} / 1,000,000",
-            price_in.of(tokens_in).plus(price_out.of(tokens_out))
+            price_in.cost(tokens_in).plus(price_out.cost(tokens_out))
         ))?;
         }
 

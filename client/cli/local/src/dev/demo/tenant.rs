@@ -2,7 +2,7 @@
 
 use candor_admin::files::ClientFile;
 use candor_client::{Client, ClientBuilder, Config, TenantKey};
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use candor_services::secrets::{fill_random, read_secret, write_secret};
 use candor_storage::file;
 

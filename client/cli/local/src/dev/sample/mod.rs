@@ -7,7 +7,7 @@ use std::fs;
 use std::time::Instant;
 
 use anyhow::Context as _;
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use candor_sample::{Actor, GROUPS_FILE, History, Plan};
 use candor_services::human::HumanDuration;
 use candor_storage::file::AtomicWrite;

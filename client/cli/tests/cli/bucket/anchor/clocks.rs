@@ -6,7 +6,7 @@ use std::process::Command;
 
 use candor_ledger::entry::reserved;
 use candor_local::{Cluster, Setup};
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 
 use super::authority::{Authority, LIBFAKETIME};
 use super::servers::{wait_for_port, witness};
@@ -87,7 +87,7 @@ async fn no_task_reports_success_or_publishes_a_date_while_ledger_time_is_ahead(
     let daily = "[daily]\nto = \"anchors\"\n";
     let anchor = |tables: &str, shift, status, part| {
         fs::write(root.join("anchor.toml"), format!("{PATHS}{tables}")).unwrap();
-        run(root, shift, "anchor --once", status, part);
+        run(root, shift, "ops anchor --once", status, part);
     };
     expect(root, None, 0, "record add loan-1 --field model=m");
     wait_for_port(port);
@@ -124,7 +124,7 @@ async fn no_task_reports_success_or_publishes_a_date_while_ledger_time_is_ahead(
     run(
         root,
         "-30d",
-        "feed --once --cursor cursor --out feed",
+        "ops feed --once --cursor cursor --out feed",
         0,
         AHEAD,
     );

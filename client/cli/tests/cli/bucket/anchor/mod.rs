@@ -12,7 +12,7 @@ use candor_ledger::entry::{Op, Subject, reserved};
 use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::signing::WitnessKey;
 use candor_local::{Cluster, Setup};
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 
 use self::authority::Authority;
 use self::servers::{Minio, wait_for_port, witness};
@@ -62,7 +62,7 @@ impl World {
         }
 
         fs::write(root.join("anchor.toml"), config).unwrap();
-        let policy = expect(&root, None, 0, "anchor policy --trust policy");
+        let policy = expect(&root, None, 0, "ops anchor policy --trust policy");
         fs::write(root.join("strict"), policy).unwrap();
         [base + 1, base + 2].into_iter().for_each(wait_for_port);
         Self {
@@ -91,7 +91,7 @@ impl World {
 
     /// Runs one round, which fails because of the third witness.
     fn anchor(&self, parts: &[&str]) {
-        let text = self.run(1, "anchor --once", parts);
+        let text = self.run(1, "ops anchor --once", parts);
         assert!(
             text.contains("`w3` did not cosign: it is unreachable"),
             "{text}"
@@ -179,11 +179,7 @@ async fn anchors_prove_the_time_of_evidence_and_refuse_a_fork_after_the_genesis(
     let refused = "did not cosign: it has cosigned another history of this origin (HTTP 422";
     world.anchor(&[&format!("`w1` {refused}"), &format!("`w2` {refused}")]);
     world.run(0, "evidence decision:loan-2 --out forged.json", &[]);
-    world.run(
-        4,
-        "audit verify forged.json --trust strict",
-        &["is not met"],
-    );
+    world.run(4, "verify forged.json --trust strict", &["is not met"]);
     cluster.stop(1).await.unwrap();
 
     // The fork has the same keys and genesis, so nothing but the anchors can refuse it.
@@ -199,7 +195,7 @@ async fn anchors_prove_the_time_of_evidence_and_refuse_a_fork_after_the_genesis(
 
 fn check_evidence_and_exports(world: &World, cluster: &Cluster) {
     let evidence = "evidence decision:loan-2 --config as-reader.toml --out loan.json";
-    let verify = "audit verify --verbose loan.json --trust strict";
+    let verify = "verify --verbose loan.json --trust strict";
     world.run(
         1,
         &format!("{evidence} --wait-for-witness=1ms"),
@@ -209,7 +205,7 @@ fn check_evidence_and_exports(world: &World, cluster: &Cluster) {
             "`candor ops anchor`",
         ],
     );
-    world.run(0, "checkpoint --out saved.note", &[]);
+    world.run(0, "prove checkpoint --out saved.note", &[]);
     world.anchor(&["`w1` cosigned", "`w2` cosigned", "`notary` time-stamped"]);
     world.run(0, &format!("{evidence} --no-anchors"), &[]);
     world.run(4, verify, &["is not met"]);
@@ -217,8 +213,8 @@ fn check_evidence_and_exports(world: &World, cluster: &Cluster) {
 
     let proved = ["witnessed by w1, w2", "recorded no later than"];
     world.run(0, &format!("{verify} --since saved.note"), &proved);
-    world.run(0, "export --out export --wait-for-witness", &[]);
-    world.run(0, "audit export --verbose export --trust strict", &proved);
+    world.run(0, "prove range --out export --wait-for-witness", &[]);
+    world.run(0, "verify --verbose export --trust strict", &proved);
 
     // Neither an idle round nor reading the time stamp adds anything.
     world.anchor(&[]);
@@ -251,16 +247,20 @@ fn check_the_running_process(world: &World) {
     let running = command.arg("anchor").stderr(log(&world.root, "anchor.log"));
     let mut running = KillOnDrop(running.spawn().unwrap());
     wait_for_port(world.metrics_port);
-    world.run(1, "anchor --once", &["another `candor ops anchor` uses"]);
+    world.run(
+        1,
+        "ops anchor --once",
+        &["another `candor ops anchor` uses"],
+    );
     world.decide("loan-5", "approve");
     world.run(
         0,
         "evidence decision:loan-5 --out new.json --wait-for-witness",
         &[],
     );
-    world.run(0, "audit verify new.json --trust strict", &[]);
+    world.run(0, "verify new.json --trust strict", &[]);
 
-    let health = format!("health --url http://127.0.0.1:{}", world.metrics_port);
+    let health = format!("ops health --url http://127.0.0.1:{}", world.metrics_port);
     world.run(0, &format!("{health}/livez"), &["ready"]);
     world.run(1, &format!("{health}/metrics"), &["401 Unauthorized"]);
     let mut stream = TcpStream::connect(("127.0.0.1", world.metrics_port)).unwrap();
@@ -288,10 +288,10 @@ fn check_the_running_process(world: &World) {
         fs::write(world.root.join("bucket.toml"), config).unwrap();
         world.run(
             0,
-            "anchor --config bucket.toml --once",
+            "ops anchor --config bucket.toml --once",
             &["wrote `s3://locked/ledger/"],
         );
-        world.run(0, "anchor --config bucket.toml --once", &[]);
+        world.run(0, "ops anchor --config bucket.toml --once", &[]);
     }
 }
 

@@ -3,7 +3,7 @@
 use candor_ledger::entry::Entry;
 use candor_ledger::expiry::Stub;
 use candor_ledger::ids::Seq;
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use candor_records::json::to_canonical;
 use candor_records::settings::Section;
 
@@ -192,7 +192,10 @@ async fn a_locked_backup_keeps_its_locks_and_is_restored_after_all_its_objects_w
     let config = "client = \"backup.toml\"\nstate = \"anchor\"\n\
                   [backup]\nto = \"s3://archive/backup\"\ninterval = \"200ms\"\n";
     fs::write(root.join("anchor.toml"), config).unwrap();
-    let anchor = spawn(s3.configure(candor(root)), "anchor --config anchor.toml");
+    let anchor = spawn(
+        s3.configure(candor(root)),
+        "ops anchor --config anchor.toml",
+    );
     let list = "backup list s3://archive/backup";
     wait_for("a generation", || {
         !s3.expect(root, 0, list).contains("never")

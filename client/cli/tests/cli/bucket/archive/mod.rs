@@ -206,7 +206,7 @@ async fn archived_entries_are_served_audited_and_copied_and_an_outage_stops_no_w
     let decision = "--field model=credit-risk --field prediction=declined";
     s3.expect(root, 0, &format!("record add loan-17 {decision}"));
     // The node must find its keys' history without the archive.
-    let rotate = "keys rotate --current node-1/keys/log.key --next next.key";
+    let rotate = "ops keys rotate --current node-1/keys/log.key --next next.key";
     s3.expect(root, 0, rotate);
     fill_first_file(&cluster).await;
     let original = read_entry_file(&cluster.folder(1).join(FIRST_FILE)).unwrap();
@@ -239,7 +239,7 @@ async fn archived_entries_are_served_audited_and_copied_and_an_outage_stops_no_w
 
     let show = "record show loan-17 --evidence loan.json";
     assert!(s3.expect(root, 0, show).contains("declined"));
-    s3.expect(root, 0, "audit verify loan.json --trust policy");
+    s3.expect(root, 0, "verify loan.json --trust policy");
     wait_for_retention(&cluster).await;
     let lookup = client.get(&cached, GetOptions::default()).await.unwrap();
     assert!(matches!(lookup, Lookup::Hit(_)), "{lookup:?}");

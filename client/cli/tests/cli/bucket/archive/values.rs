@@ -3,7 +3,7 @@
 use candor_ledger::digest::sha3_256;
 use candor_ledger::time::Micros;
 use candor_local::directories::list_files;
-use candor_node::principal::Right;
+use candor_node::api::principal::Right;
 use candor_proto::audit_v1::audit_service_client::AuditServiceClient;
 use candor_proto::audit_v1::{GetValuesRequest, StoredValue};
 use candor_proto::header;

@@ -39,10 +39,6 @@ mod expiries;
 
 use expiries::Expiries;
 
-// Former names.
-#[doc(hidden)]
-pub use self::ExpectedExport as ExportQuestion;
-
 /// One end of the requested range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bound {
