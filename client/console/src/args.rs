@@ -192,7 +192,7 @@ pub(crate) enum FindingsCommand {
     /// Judge each case against the approvals of its models, and list every answer that is not a yes.
     ///
     /// The role `approve` names the actors whose approvals are accepted. Before its first grant, the
-    /// settings `approvers` do, or else the file `approvers` in the console's directory.
+    /// settings `approvers` do.
     Cases(Box<CasesArgs>),
     /// Close findings. This is recorded permanently under your name, and changes no verdict.
     Resolve {

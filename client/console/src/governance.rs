@@ -8,7 +8,6 @@ use anyhow::Context as _;
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::{NOW, Role};
-use candor_ledger::text;
 use candor_ledger::time::Micros;
 use candor_records::case::Case;
 use candor_records::mandate::{Finding, Judgement, Question, Rating};
@@ -17,6 +16,7 @@ use datafusion::arrow::array::{ArrayRef, AsArray as _, RecordBatch, StringArray,
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 
+use crate::legacy;
 use crate::replica::Snapshot;
 
 mod models;
@@ -29,8 +29,6 @@ pub(crate) use models::Models;
 pub(crate) use results::{RequiredReview, ResultChange, StoredReview, UnapprovedUse};
 pub(crate) use summaries::{ChangedCases, ScanCursor, Summaries, VerdictChange, Verdicts};
 
-/// The file in the console's directory that lists the accepted approvers, one actor per line.
-const APPROVERS_FILE: &str = "approvers";
 
 /// Stands for the overall question "Governed?" where one of the single questions could be named.
 pub(crate) const GOVERNED: Option<Question> = None;
@@ -65,22 +63,10 @@ pub(crate) struct Tally(BTreeMap<(Option<Question>, Rating), u64>);
 pub(crate) fn approvers(settings: &Settings, folder: &Path) -> anyhow::Result<Vec<String>> {
     match settings.get().map_err(anyhow::Error::msg)? {
         Some(Approvers { actors }) => Ok(actors),
-        None => approvers_in_file(folder),
+        None => legacy::approvers(folder),
     }
 }
 
-pub(crate) fn approvers_in_file(folder: &Path) -> anyhow::Result<Vec<String>> {
-    let path = folder.join(APPROVERS_FILE);
-    let read = || match std::fs::read(&path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(String::new()),
-        bytes => anyhow::Ok(text::read(&bytes?)?),
-    };
-    let text = read().with_context(|| format!("cannot read `{}`", path.display()))?;
-
-    let lines = text.lines().map(str::trim);
-    let actors = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
-    Ok(actors.map(str::to_owned).collect())
-}
 
 impl Judge {
     pub(crate) fn load(snapshot: &Snapshot, folder: &Path) -> anyhow::Result<Self> {

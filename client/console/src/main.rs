@@ -36,6 +36,7 @@ mod governance;
 mod honest_year;
 mod internal_records;
 mod inventory;
+mod legacy;
 mod listener;
 mod log;
 mod long_cases;

@@ -144,7 +144,7 @@ console:
   enabled: false
   # Its token needs `audit,write`.
   secret: candor-console
-  # Read-only files in the console's directory, such as `fairness.toml`, by name.
+  # Read-only files in the console's directory, by name.
   files: {}
   # Such as --oidc=/etc/candor/oidc.toml or --bucket=s3://audit/console.
   extraArgs: []

@@ -44,12 +44,7 @@ pub(crate) async fn test(
     } = AlertSettings::in_force(&recorded, folder, secrets)?;
 
     let total = webhooks.len() + unusable.len();
-    let file = folder.join(settings::FILE);
-    ensure!(
-        total > 0,
-        "there is no webhook in the settings, and no `[[webhook]]` in `{}`",
-        file.display()
-    );
+    ensure!(total > 0, "there is no webhook in the settings");
 
     let messages = MessageBuilder {
         ledger: "",

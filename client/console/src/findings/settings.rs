@@ -1,4 +1,4 @@
-//! Combines the settings of alerts, from the ledger or else from `alerts.toml`, with their secrets.
+//! Combines the settings of alerts with their secrets.
 //!
 //! A webhook's URL is always a file of this console. So the ledger keeps no secret, and changing the
 //! settings cannot make a console send requests to a place that its operator has not named.
@@ -17,10 +17,8 @@ use candor_runtime::client::is_loopback;
 use reqwest::Url;
 use serde::Deserialize;
 
+use crate::legacy;
 use crate::monitoring::saved::check_name;
-
-/// The name of the file in the console's directory.
-pub(crate) const FILE: &str = "alerts.toml";
 
 /// The default directory of the webhooks' URLs and secrets, in the console's directory.
 pub(crate) const SECRETS: &str = "secrets";
@@ -93,7 +91,7 @@ pub(super) fn new_secret() -> String {
 
 /// Returns the ledger's form of `alerts.toml`.
 pub(crate) fn from_file(folder: &Path) -> anyhow::Result<Alerts> {
-    let file = SettingsFile::read(folder).with_context(|| file_error(folder))?;
+    let file = SettingsFile::read(folder)?;
     let convert = |table: WebhookTable| recorded::Webhook {
         name: table.name,
         format: table.format,
@@ -121,9 +119,6 @@ pub(crate) fn check(alerts: &Alerts) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn file_error(folder: &Path) -> String {
-    format!("cannot use `{}`", folder.join(FILE).display())
-}
 
 impl Default for AlertSettings {
     fn default() -> Self {
@@ -167,9 +162,9 @@ impl AlertSettings {
 
     /// Reads the settings in the console's directory. Without the file, nothing is sent.
     pub(super) fn read(folder: &Path) -> anyhow::Result<Self> {
-        SettingsFile::read(folder)
-            .and_then(|file| Self::from_file(file, folder))
-            .with_context(|| file_error(folder))
+        legacy::read(folder, legacy::ALERTS, |text| {
+            Self::from_file(SettingsFile::parse(text)?, folder)
+        })
     }
 
     fn from_file(file: SettingsFile, folder: &Path) -> anyhow::Result<Self> {
@@ -200,13 +195,12 @@ impl AlertSettings {
 
 impl SettingsFile {
     fn read(folder: &Path) -> anyhow::Result<Self> {
-        let text = match std::fs::read(folder.join(FILE)) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
-            bytes => text::read(&bytes?)?,
-        };
+        legacy::read(folder, legacy::ALERTS, Self::parse)
+    }
 
+    fn parse(text: &str) -> anyhow::Result<Self> {
         // The parser's own message quotes the line, which may have a secret.
-        toml::from_str(&text).map_err(|error: toml::de::Error| {
+        toml::from_str(text).map_err(|error: toml::de::Error| {
             let before = error.span().and_then(|span| text.get(..span.start));
             let line = before.unwrap_or_default().matches('\n').count() + 1;
             anyhow!("line {line}: {}", error.message())
@@ -235,7 +229,7 @@ fn complete(webhook: &recorded::Webhook, folder: &Path, secrets: &Path) -> anyho
         };
         (table, Path::new(""))
     } else {
-        let file = SettingsFile::read(folder).with_context(|| file_error(folder))?;
+        let file = SettingsFile::read(folder)?;
         let table = file.webhook.into_iter().find(|table| table.name == *name);
         let missing = || {
             format!(

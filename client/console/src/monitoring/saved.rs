@@ -9,27 +9,23 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime};
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{anyhow, ensure};
 use candor_client::Client;
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::escape::escaped;
-use candor_ledger::text;
 use candor_ledger::time::Micros;
 use candor_records::findings::FAILED_PREFIX;
 use candor_records::settings::{Section, SectionValue, Settings};
 use candor_runtime::now;
-use candor_storage::file;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::task::block_in_place;
 
+use crate::legacy;
 use super::Selection;
 use super::fairness::{Analysis, Rates};
 use crate::replica::Snapshot;
 use crate::sql::Engine;
-
-/// The name of the file in the console's directory.
-pub(crate) const FILE: &str = "fairness.toml";
 
 /// The subdirectory of the console's directory with the files that assign decisions to groups.
 pub(crate) const GROUPS_DIR: &str = "groups";
@@ -114,22 +110,11 @@ impl SectionValue for SavedAnalyses {
 
 impl SavedAnalyses {
     pub(crate) fn read_file(folder: &Path) -> anyhow::Result<Self> {
-        let path = folder.join(FILE);
-        let read = || {
-            let analyses: Self = match std::fs::read(&path) {
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => Self::default(),
-                bytes => toml::from_str(&text::read(&bytes?)?)?,
-            };
+        legacy::read(folder, legacy::FAIRNESS, |text| {
+            let analyses: Self = toml::from_str(text)?;
             analyses.check().map_err(anyhow::Error::msg)?;
-            anyhow::Ok(analyses)
-        };
-        read().with_context(|| format!("cannot use `{}`", path.display()))
-    }
-
-    pub(crate) fn write_file(&self, folder: &Path) -> anyhow::Result<()> {
-        let path = folder.join(FILE);
-        file::replace(&path, toml::to_string(self)?)
-            .with_context(|| format!("cannot write `{}`", path.display()))
+            Ok(analyses)
+        })
     }
 }
 

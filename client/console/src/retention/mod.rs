@@ -7,7 +7,6 @@ use candor_client::{ChangeOptions, Client, NewRecord};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
-use candor_ledger::text;
 use candor_ledger::time::Micros;
 use candor_runtime::now;
 use datafusion::arrow::array::RecordBatch;
@@ -29,14 +28,12 @@ mod strays;
 #[cfg(test)]
 mod tests;
 
+use crate::legacy;
 use crate::replica::filter::{Filter, KeyColumn};
 use crate::replica::{CheckResult, Replica, Snapshot};
 use crate::sql::output::Format;
 use crate::sql::{Tables, number, seq_condition};
 use examined::{ExaminedSegments, contents_filter};
-
-/// The name of the rules file in the console's directory.
-pub(crate) const FILE: &str = "retention.toml";
 
 /// The decision ID under which removals are recorded in the ledger.
 const CASE: &str = "retention";
@@ -159,32 +156,19 @@ pub(crate) fn print_presets(format: Format) {
 impl Rules {
     /// Reads the rules in the console's directory. Without a rules file, nothing is ever due.
     pub(crate) fn read(folder: &Path) -> anyhow::Result<Self> {
-        let path = folder.join(FILE);
-        let read = || {
-            let bytes = match std::fs::read(&path) {
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                    return Ok(Self::default());
-                }
-                bytes => bytes?,
-            };
-
-            let mut rules: Self = toml::from_str(&text::read(&bytes)?)?;
+        legacy::read(folder, legacy::RETENTION, |text| {
+            let mut rules: Self = toml::from_str(text)?;
             for rule in &mut rules.rule {
                 rule.days()?;
                 rule.condition = rule.full_condition();
             }
-            anyhow::Ok(rules)
-        };
-        read().with_context(|| format!("`{}`", path.display()))
-    }
-
-    pub(crate) fn to_toml(&self) -> anyhow::Result<String> {
-        Ok(toml::to_string(self)?)
+            Ok(rules)
+        })
     }
 
     /// Returns a digest that identifies the rules, whatever the layout of their file.
     pub(crate) fn digest(&self) -> anyhow::Result<String> {
-        Ok(hex::encode(sha256_parts(&[self.to_toml()?.as_bytes()])))
+        Ok(hex::encode(sha256_parts(&[toml::to_string(self)?.as_bytes()])))
     }
 
     pub(crate) fn is_empty(&self) -> bool {

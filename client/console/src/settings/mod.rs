@@ -1,7 +1,6 @@
 //! Checks and saves the tenant's settings, for the page and the [`command`].
 //!
-//! Each section is in force from the ledger once it is recorded there. Until then, the files in the
-//! console's directory apply. The modules that use a section read it from the replica's snapshot.
+//! The modules that use a section read it from the replica's snapshot.
 
 use std::fmt;
 use std::path::Path;
@@ -29,7 +28,7 @@ use crate::monitoring::saved::SavedAnalyses;
 use crate::replica::format_time;
 use crate::retention::schedule::ScheduleState;
 use crate::retention::{Rule, Rules};
-use crate::{findings, governance};
+use crate::{findings, legacy};
 
 /// The room for a value in a record, beside its section and revision.
 const VALUE_LEN_MAX: usize = RECORD_LEN_MAX - 100;
@@ -219,7 +218,7 @@ pub(crate) fn from_files(
         Section::Alerts => unless_default(&findings::settings::from_file(folder)?),
         Section::Fairness => unless_default(&SavedAnalyses::read_file(folder)?),
         Section::Approvers => {
-            let actors = governance::approvers_in_file(folder)?;
+            let actors = legacy::approvers(folder)?;
             unless_default(&Approvers { actors })
         }
         Section::Organisation
@@ -228,6 +227,23 @@ pub(crate) fn from_files(
         | Section::SignIn
         | Section::Safeguards => Ok(None),
     }
+}
+
+/// Imports each section that only a file has. SQL, which may name a person, is left to the command.
+pub(crate) async fn import_files(client: &Client, folder: &Path) -> anyhow::Result<()> {
+    let settings = Box::pin(client.settings()).await?;
+    for &section in Section::ALL {
+        if settings.version(section).is_some() {
+            continue;
+        }
+        if let Some(fields) = from_files(section, folder)? {
+            let change = Change::new(section, 0, fields)?;
+            change.refuse_new_sql(&settings)?;
+            change.save(client).await?;
+            tracing::info!("imported the settings `{section}`: their file no longer applies");
+        }
+    }
+    Ok(())
 }
 
 fn unless_default<T: SectionValue + PartialEq>(

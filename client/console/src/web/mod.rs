@@ -91,7 +91,7 @@ struct Console {
     health: Mutex<Health>,
     analyses: monitoring::fairness::AnalysisRuns,
     /// Serializes changes of the saved analyses.
-    analyses_file: tokio::sync::Mutex<()>,
+    saving_analyses: tokio::sync::Mutex<()>,
     searches: cases::search::phrase::PhraseRuns,
     reports: reports::report_job::ReportJobs,
     volume: VolumeMeter,
@@ -167,6 +167,10 @@ pub(crate) async fn serve(
                 tracing::warn!("cannot record that the administrator has two names: {error:#}");
             }
         }
+    }
+
+    if let Err(error) = Box::pin(console.import_settings()).await {
+        tracing::warn!("some settings are still files, see `candor settings import`: {error:#}");
     }
 
     let url = listener.url()?;
@@ -286,7 +290,7 @@ impl Console {
             provider: options.provider,
             health: Mutex::default(),
             analyses: monitoring::fairness::AnalysisRuns::default(),
-            analyses_file: tokio::sync::Mutex::default(),
+            saving_analyses: tokio::sync::Mutex::default(),
             searches: cases::search::phrase::PhraseRuns::default(),
             reports: reports::report_job::ReportJobs::default(),
             trails: cases::case::Trails::default(),

@@ -23,7 +23,7 @@ mod subjects;
 mod tests;
 
 use crate::counts::pluralize;
-use crate::governance::approvers_in_file;
+use crate::legacy;
 use crate::replica::Snapshot;
 
 /// Returns the history of the tenant's retention settings.
@@ -59,7 +59,7 @@ fn require_support(snapshot: &Snapshot) -> anyhow::Result<()> {
     // The counts by verdict rest on the ledger alone, so they would miss the file's violations.
     ensure!(
         snapshot.settings.version(Section::Approvers).is_some()
-            || approvers_in_file(snapshot.directory())?.is_empty(),
+            || legacy::approvers(snapshot.directory())?.is_empty(),
         "expiry needs the approvers in the ledger, and this console has them in its file \
          `approvers`: ask an administrator to run `candor settings import`"
     );

@@ -29,8 +29,8 @@ pub(crate) enum Action {
     AnswerRequest,
     /// Also runs retention.
     Erase,
-    /// Changes the prices, and the settings that are still files of this console.
-    ChangeFiles,
+    /// Prices are a file of one console.
+    SetPrices,
     /// Changes roles, and the settings in the ledger.
     Configure,
     /// Creates and ends tokens.
@@ -80,20 +80,12 @@ impl Action {
             Self::LiftHold      => (WRITE,  Duty(LiftHold),                           "lift legal holds"),
             Self::AnswerRequest => (APPEND, Ticked(&[Erase]),                         "answer requests for access"),
             Self::Erase         => (WRITE,  Ticked(&[Erase]),                         "erase"),
-            Self::ChangeFiles   => (WRITE,  Ticked(&[Administer]),                    "change settings"),
+            Self::SetPrices     => (WRITE,  Ticked(&[Administer]),                    "change settings"),
             Self::Configure     => (WRITE,  Administrator,                            "change roles and settings"),
             Self::ManageAccess  => (ADMIN,  Anybody,                                  "give or end access"),
         }
     }
 
-    /// Returns the action that saves a setting, which depends on where it is stored.
-    pub(in crate::web) fn to_save(is_in_ledger: bool) -> Self {
-        if is_in_ledger {
-            Self::Configure
-        } else {
-            Self::ChangeFiles
-        }
-    }
 
     pub(in crate::web) fn is_allowed(self, caller: &Caller, roles: &Roles) -> bool {
         self.check(caller, roles).is_ok()

@@ -1,26 +1,22 @@
-//! Where the settings are saved, and what an administrator gets with their first approval.
+//! Saves settings, and gives an administrator the roles for their first approval.
 
 use candor_client::Client;
 use candor_ledger::rules::roles::{NOW, Role, RoleChange};
 use candor_records::settings::Section;
 
 use super::submission::Outcome;
-use crate::retention::minimums::roles;
-use crate::settings::Change;
-use crate::web::page::frame::Frame;
+use crate::settings::{Change, import_files};
 use crate::web::page::status::Status;
-use crate::web::{Action, Console};
+use crate::web::Console;
 
 impl Console {
-    /// Returns whether anybody can save settings in this console. It then starts no file of its own.
-    pub(in crate::web) async fn has_administrator(&self) -> anyhow::Result<bool> {
-        let has_link = self.link_client.lock().is_some();
-        if has_link || Frame::current().may(Action::Configure) {
-            return Ok(true);
-        }
-        let roles = roles(&self.replica.client, &self.replica.snapshot()?).await?;
-        Ok(roles.names_anybody(Role::Administer))
+    /// Moves the settings in files into the ledger, with the administrator's token if it has that.
+    pub(in crate::web) async fn import_settings(&self) -> anyhow::Result<()> {
+        let administrator = self.link_client.lock().clone();
+        let client = administrator.as_ref().unwrap_or(&self.replica.client);
+        import_files(client, &self.folder).await
     }
+
 
     /// Makes an administrator the first approver, unless approvers are named. It happens when they
     /// first approve, because from then on no program's approval counts without the role.

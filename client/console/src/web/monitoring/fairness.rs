@@ -40,7 +40,6 @@ use crate::web::page::range::Range;
 use crate::web::page::recent::Recent;
 use crate::web::page::unit::{Unit, display_name, pluralize};
 use crate::web::page::view::View;
-use crate::web::settings::analyses;
 
 const PREDICTIONS_SQL: &str = "SELECT model, prediction, COUNT(*) AS decisions FROM decisions
     WHERE WITHIN AND prediction IS NOT NULL
@@ -180,7 +179,7 @@ pub(in crate::web) async fn page(
     let mut page = FairnessPage {
         files: group_files(&console.folder)?,
         guard: Frame::current()
-            .may(Action::to_save(analyses::is_in_ledger(&console).await?))
+            .may(Action::Configure)
             .then(|| HiddenFields::new(&user)),
         outcome: done.outcome(&console, &user),
         as_of: view.snapshot.as_of(),

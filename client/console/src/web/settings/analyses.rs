@@ -6,10 +6,9 @@ use anyhow::{Context as _, ensure};
 use axum::extract::State;
 use axum::response::Redirect;
 use candor_records::settings::Section;
-use serde_json::json;
 
 use crate::findings::record_failed_tests;
-use crate::monitoring::saved::{FILE, SavedAnalyses, SavedAnalysis};
+use crate::monitoring::saved::{SavedAnalyses, SavedAnalysis};
 use crate::settings::Change;
 use crate::web::Action;
 use crate::web::access::submission::{Outcome, Submission};
@@ -17,18 +16,10 @@ use crate::web::page::error::PageError;
 use crate::web::page::form::{Fields, InField as _};
 use crate::web::page::frame::url;
 use crate::web::page::status::Status;
-use crate::web::tasks::record_task;
-use crate::web::{Console, Shared};
+use crate::web::Shared;
 
-/// Returns whether the analyses are saved in the ledger, and not in a file of this console.
-pub(in crate::web) async fn is_in_ledger(console: &Console) -> anyhow::Result<bool> {
-    let has_file = console.folder.join(FILE).exists();
-    Ok(console.is_recorded(Section::Fairness)?
-        || (!has_file && console.has_administrator().await?))
-}
 
-/// Saves or removes an analysis. It needs the right `write`, because a saved analysis reads
-/// contents with the console's token, and removing one ends its alerts.
+/// Saves or removes an analysis.
 pub(in crate::web) async fn change(
     State(console): Shared,
     submission: Submission,
@@ -38,47 +29,28 @@ pub(in crate::web) async fn change(
     let saved = parse_definition(&form)?;
     let page = url("/fairness", &[("saved", &saved.name)]);
 
-    let is_in_ledger = is_in_ledger(&console).await?;
-    let action = Action::to_save(is_in_ledger);
-
     let shared = Arc::clone(&console);
     let change = async move {
-        let _changing = shared.analyses_file.lock().await;
+        let _changing = shared.saving_analyses.lock().await;
         let settings = Box::pin(client.settings()).await?;
         let mut analysis = SavedAnalysis::in_force(&settings, &shared.folder)?;
 
-        let (task, fields, text) = if let Some(name) = form.optional("remove") {
+        let text = if let Some(name) = form.optional("remove") {
             let position = analysis.iter().position(|other| other.name == name);
             let removed = analysis.remove(position.context("There is no such analysis.")?);
             record_failed_tests(&client, &shared.replica.snapshot()?, &removed).await?;
-            (
-                "fairness_analysis_removed",
-                json!({ "analysis": name }),
-                "Removed. Its findings stay, also in reports.",
-            )
+            "Removed. Its findings stay, also in reports."
         } else {
             check_new(&saved, &analysis).in_field("name")?;
-            let fields = json!({ "analysis": saved.name, "grouped_by": saved.attribute });
             analysis.push(saved);
-            (
-                "fairness_analysis_saved",
-                fields,
-                "Saved. The analysis now runs by itself.",
-            )
+            "Saved. The analysis now runs by itself."
         };
 
-        let changed = SavedAnalyses { analysis };
-        if is_in_ledger {
-            Change::of(settings.revision(Section::Fairness), &changed)?
-                .save(&client)
-                .await?;
-        } else {
-            record_task(&client, task, fields).await?;
-            changed.write_file(&shared.folder)?;
-        }
+        let base = settings.revision(Section::Fairness);
+        Change::of(base, &SavedAnalyses { analysis })?.save(&client).await?;
         Ok(Outcome::new(Status::Ok, text.to_owned()))
     };
-    submission.once(&console, action, &page, change).await
+    submission.once(&console, Action::Configure, &page, change).await
 }
 
 fn parse_definition(form: &Fields) -> anyhow::Result<SavedAnalysis> {

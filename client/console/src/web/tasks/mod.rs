@@ -28,7 +28,6 @@ pub(super) mod readiness;
 mod retention;
 mod retract;
 mod rules;
-mod rules_access;
 mod runs;
 mod savings;
 pub(super) mod storage;

@@ -10,9 +10,7 @@ use candor_records::settings::Section;
 
 use super::cached::Dated;
 use super::expiry::ExpirySection;
-use super::rules_access::RulesAccess;
 use super::runs::RunRow;
-use super::runs::scheduling;
 use super::unfinished;
 use super::{escape_text, format_thousands, pluralize};
 use crate::reports::table::Table;
@@ -42,10 +40,7 @@ struct RetentionPage {
     schedule: Option<Schedule>,
     runs: Vec<RunRow>,
     tables: Vec<Table>,
-    may_edit_rules: bool,
-    /// Whether the user may change the schedule. With rules in the ledger, they need a role.
-    may_schedule: bool,
-    may_switch_off: bool,
+    may_configure: bool,
     /// The revision of the settings' schedule.
     revision: u64,
     /// The revision of the rules, if it shortens a minimum and the user can confirm that.
@@ -111,9 +106,7 @@ pub(super) async fn page(
     render(&RetentionPage {
         confirmable,
         expiry,
-        may_edit_rules: RulesAccess::of(&console).await?.may_save,
-        may_schedule: frame.may(scheduling(&console, true)?),
-        may_switch_off: frame.may(scheduling(&console, false)?),
+        may_configure: frame.may(Action::Configure),
         revision,
         outcome: done.outcome(&console, &user),
         errors,

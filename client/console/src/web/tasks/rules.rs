@@ -9,33 +9,25 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use candor_client::Client;
-use candor_ledger::digest::sha256_parts;
 use candor_ledger::escape::escaped;
 use candor_records::settings::{
     RETENTION_DAYS_MAX as DAYS_MAX, Retention, RetentionRule, Section, SectionValue as _, Settings,
 };
-use candor_storage::file;
 
-use super::record_task;
+use crate::web::page::frame::Frame;
 use super::retention::Plan;
-use super::rules_access::{RulesAccess, read_rules_file};
 use crate::retention::minimums::Minimums;
-use crate::retention::{FILE, PRESETS, Rule, Rules, schedule};
+use crate::retention::{PRESETS, Rule, Rules, schedule};
 use crate::settings::Change;
-use crate::sql::window::{Part, Source};
 use crate::web::Action;
 use crate::web::access::administrator;
 use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, Submission};
 use crate::web::page::error::{PageError, PageResult, render};
 use crate::web::page::form::{Fields, InField as _, InvalidInput};
-use crate::web::page::status::Status;
 use crate::web::{Console, Shared};
 
 const RULES_MAX: usize = 50;
-
-/// The directory that keeps every version of the rules file, named by its SHA-256.
-const HISTORY: &str = "retention-history";
 
 #[derive(Template)]
 #[template(path = "tasks/rules.html")]
@@ -43,15 +35,13 @@ struct RulesPage {
     rows: Vec<RuleInput>,
     replica_days: String,
     expiry: ExpiryInput,
-    /// Identifies the rules that the user started from.
-    base: String,
+    /// The revision that the user started from.
+    base: u64,
     error: Option<String>,
     /// The part of the form that has the error, such as `rule-1`.
     invalid_part: String,
     preview: Option<Plan>,
     is_scheduled: bool,
-    /// Otherwise the editor rewrites the file, which needs only the right `write`.
-    saves_to_ledger: bool,
     may_save: bool,
     guard: HiddenFields,
 }
@@ -78,7 +68,7 @@ struct RuleInput {
 
 pub(super) async fn page(State(console): Shared, user: User) -> PageResult {
     let settings = console.replica.settings()?;
-    let base = base_of(&settings, &console.folder)?;
+    let base = settings.revision(Section::Retention);
     let retention = saved_rules(&settings, &console.folder);
     let error = retention
         .as_ref()
@@ -89,7 +79,7 @@ pub(super) async fn page(State(console): Shared, user: User) -> PageResult {
     let rows = retention.rules.iter().map(RuleInput::from_rule).collect();
     let days = retention.replica_days.map(|days| days.to_string());
     let days = days.unwrap_or_default();
-    let page = RulesPage::new(&console, &user, rows, days, base).await?;
+    let page = RulesPage::new(&console, &user, rows, days, base);
     let grace_days = retention.grace_days.map(|days| days.to_string());
     render(&RulesPage {
         expiry: ExpiryInput {
@@ -110,42 +100,27 @@ pub(super) async fn change(
     let rows = RuleInput::from_form(form);
     let parsed = parse(&rows, form.get("replica-days"));
     let settings = console.replica.settings()?;
-    let base = base_of(&settings, &console.folder)?;
+    let base = settings.revision(Section::Retention);
     let days = form.get("replica-days").to_owned();
-    let mut page = RulesPage::new(&console, &submission.user, rows, days, base.clone()).await?;
+    let mut page = RulesPage::new(&console, &submission.user, rows, days, base);
     page.expiry = ExpiryInput {
         is_on: form.has("expire"),
         grace_days: form.get("grace-days").to_owned(),
     };
 
     let checked = parsed.and_then(|mut retention| {
-        let mut change = None;
-        ensure!(
-            page.saves_to_ledger || !page.expiry.is_on,
-            "Only rules in the settings can let whole cases expire."
-        );
-        if page.saves_to_ledger {
-            retention.expire = page.expiry.is_on;
-            retention.grace_days = parse_days(&page.expiry.grace_days).in_field("grace-days")?;
-            let recorded = Change::of(base.parse().unwrap_or(0), &retention)?;
-            recorded.refuse_new_sql(&settings)?;
-            change = Some(recorded);
-        }
+        retention.expire = page.expiry.is_on;
+        retention.grace_days = parse_days(&page.expiry.grace_days).in_field("grace-days")?;
+        let change = Change::of(base, &retention)?;
+        change.refuse_new_sql(&settings)?;
         Ok((Rules::from_setting(&retention)?, change))
     });
 
-    let checked = match checked {
-        Ok((rules, change)) => try_typed_conditions(&console, &page.rows)
-            .await
-            .map(|()| (rules, change)),
-        refused => refused,
-    };
     let plan = match checked {
         Ok((rules, change)) if form.get("save") == rules.digest()? => {
             let client = submission.user.client.clone();
-            let action = Action::to_save(page.saves_to_ledger);
             let save = save(Arc::clone(&console), client, rules, change, form.clone());
-            match submission.once(&console, action, "/retention", save).await {
+            match submission.once(&console, Action::Configure, "/retention", save).await {
                 // The editor's own page would not have what was typed.
                 Err(PageError::InvalidInput(invalid)) => Err(invalid.into()),
                 saved => return Ok(saved?.into_response()),
@@ -175,18 +150,6 @@ pub(super) async fn change(
     Ok((status, render(&page)?).into_response())
 }
 
-/// Applies each typed condition to every entry in a worker, before the console itself runs it.
-async fn try_typed_conditions(console: &Console, rows: &[RuleInput]) -> anyhow::Result<()> {
-    for (number, row) in (1..).zip(rows).filter(|(_, row)| !row.condition.is_empty()) {
-        let sql = format!("SELECT subject FROM entries WHERE {}\n", row.condition);
-        let tables = console.view().await?.tables;
-        let count = tables
-            .part(&Source::Typed(&sql), Part::Count(String::new()))
-            .await;
-        count.with_context(|| format!("invalid `where` in rule {number}"))?;
-    }
-    Ok(())
-}
 
 fn saved_rules(settings: &Settings, folder: &Path) -> anyhow::Result<Retention> {
     match settings.get().map_err(anyhow::Error::msg)? {
@@ -198,24 +161,16 @@ fn saved_rules(settings: &Settings, folder: &Path) -> anyhow::Result<Retention> 
 fn require_seen_rules(console: &Console, form: &Fields) -> anyhow::Result<()> {
     let settings = console.replica.settings()?;
     let saved = saved_rules(&settings, &console.folder).unwrap_or_default();
-    form.require_seen_values(base_of(&settings, &console.folder)?, "the rules", &saved)
+    form.require_seen_values(settings.revision(Section::Retention), "the rules", &saved)
 }
 
-/// Identifies the rules in force: by their revision in the ledger, or else by their file's digest.
-fn base_of(settings: &Settings, folder: &Path) -> anyhow::Result<String> {
-    Ok(match settings.version(Section::Retention) {
-        Some(version) => version.revision.to_string(),
-        None => digest(&read_rules_file(folder)?),
-    })
-}
 
-/// Saves `change` in the ledger, or without one the rules in their file. Fails unless the
-/// form has started from the rules in force.
+/// Saves `change`, unless the form has started from other rules than those in force.
 async fn save(
     console: Arc<Console>,
     client: Client,
     rules: Rules,
-    change: Option<Change>,
+    change: Change,
     form: Fields,
 ) -> anyhow::Result<Outcome> {
     // A posted digest does not prove that the conditions were ever checked.
@@ -227,46 +182,7 @@ async fn save(
 
     // This notes the minimums of the file that is about to be replaced.
     Box::pin(Minimums::load(&console.replica, folder)).await?;
-    if let Some(change) = change {
-        return administrator::save(&change, &client).await;
-    }
-
-    let former = read_rules_file(folder)?;
-    let text = rules.to_toml()?;
-    let history = folder.join(HISTORY);
-    let unwritable = || format!("cannot write to `{}`", folder.display());
-    std::fs::create_dir_all(&history).with_context(unwritable)?;
-    for version in [former.as_slice(), text.as_bytes()] {
-        let path = history.join(format!("{}.toml", digest(version)));
-        if !version.is_empty() {
-            file::replace(&path, version).with_context(unwritable)?;
-        }
-    }
-
-    // Conditions stay out of the ledger, because they may name a person.
-    let mut periods = Vec::new();
-    for rule in &rules.rule {
-        let (name, days) = rule.days()?;
-        let bound = if rule.at_most { "<=" } else { ">=" };
-        periods.push(format!("{name}{bound}{days}d"));
-    }
-
-    let fields = serde_json::json!({
-        "periods": periods, "replica_days": rules.replica_days, "rules_sha256": rules.digest()?,
-    });
-
-    // In this order, no rule ever takes effect without its record.
-    let entry = record_task(&client, "retention_rules_saved", fields).await?;
-    file::replace(&folder.join(FILE), text.as_bytes()).with_context(unwritable)?;
-
-    let seq = entry.seq();
-    let actor = &entry.entry.actor;
-    let text = format!("The rules are saved. Recorded in entry {seq}, by {actor}.");
-    Ok(Outcome::new(Status::Ok, text))
-}
-
-fn digest(bytes: &[u8]) -> String {
-    hex::encode(sha256_parts(&[bytes]))
+    administrator::save(&change, &client).await
 }
 
 fn parse(rows: &[RuleInput], replica_days: &str) -> anyhow::Result<Retention> {
@@ -304,21 +220,12 @@ fn parse_days(text: &str) -> anyhow::Result<Option<u32>> {
 }
 
 impl RulesPage {
-    async fn new(
-        console: &Console,
-        user: &User,
-        mut rows: Vec<RuleInput>,
-        replica_days: String,
-        base: String,
-    ) -> anyhow::Result<Self> {
-        let access = RulesAccess::of(console).await?;
-
+    fn new(console: &Console, user: &User, mut rows: Vec<RuleInput>, replica_days: String, base: u64) -> Self {
         // The empty row lets the user add a rule.
         rows.push(RuleInput::default());
         let state = schedule::ScheduleState::read(&console.folder);
-        Ok(Self {
-            saves_to_ledger: access.saves_to_ledger,
-            may_save: access.may_save,
+        Self {
+            may_save: Frame::current().may(Action::Configure),
             rows,
             replica_days,
             expiry: ExpiryInput::default(),
@@ -328,7 +235,7 @@ impl RulesPage {
             preview: None,
             is_scheduled: state.is_ok_and(|state| state.schedule.is_some()),
             guard: HiddenFields::new(user),
-        })
+        }
     }
 
     fn error_in(&self, part: &str) -> Option<&str> {

@@ -126,13 +126,6 @@ pub(super) async fn run_now(
         .await
 }
 
-/// Returns the action of switching the schedule. With rules in the ledger, a new one is saved there too.
-pub(super) fn scheduling(console: &Console, switches_on: bool) -> anyhow::Result<Action> {
-    let follows_rules = switches_on && console.is_recorded(Section::Retention)?;
-    Ok(Action::to_save(
-        follows_rules || console.is_recorded(Section::Schedule)?,
-    ))
-}
 
 /// Switches the schedule on or off. Switching it off is never stale, because that only keeps things.
 pub(super) async fn switch(
@@ -142,21 +135,17 @@ pub(super) async fn switch(
     let form = submission.fields.clone();
     let client = submission.user.client.clone();
     let approver = submission.user.actor.clone();
-    let action = scheduling(&console, form.get("action") == "on")?;
     let shared = Arc::clone(&console);
     let change = async move {
         let _changing = shared.tasks.settings.lock().await;
         match form.get("action") {
             "on" => switch_on(&shared, &client, approver, &form).await,
-            "off" if shared.is_recorded(Section::Schedule)? => {
-                record_schedule(&shared, &client, &settings::Schedule::default()).await
-            }
-            "off" => switch_off(&shared, &client).await,
+            "off" => record_schedule(&shared, &client, &settings::Schedule::default()).await,
             _ => bail!("Choose whether to switch the schedule on or off."),
         }
     };
     submission
-        .once(&console, action, "/retention", change)
+        .once(&console, Action::Configure, "/retention", change)
         .await
 }
 
@@ -191,40 +180,13 @@ async fn switch_on(
         )
     })?;
 
-    if console.is_recorded(Section::Retention)? || console.is_recorded(Section::Schedule)? {
-        let schedule = settings::Schedule {
-            every_days,
-            hour,
-            approver: Some(approver),
-        };
-        let outcome = record_schedule(console, client, &schedule).await?;
-        return Ok(Box::pin(let_schedule_expire(console, client, outcome)).await);
-    }
-
-    let fields = json!({ "approver": approver, "every_days": every_days, "hour_utc": hour });
-    let enabled = record_task(client, "retention_schedule_on", fields).await?;
-
-    // This record shows whose token will erase.
-    let fields = json!({ "enabled_in": enabled.seq().0 });
-    let accepted = record_task(console_client, "retention_schedule_accepted", fields).await?;
-
-    let seq = enabled.seq();
-    let next = next_hour(now(), hour);
-    let schedule = Schedule {
+    let schedule = settings::Schedule {
         every_days,
         hour,
-        approver,
-        acts_as: accepted.entry.actor,
-        enabled_by: enabled.entry.actor,
-        enabled_at: enabled.entry.time,
-        entry: seq.0,
-        next,
+        approver: Some(approver),
     };
-    update_stored_state(console, |state| state.schedule = Some(schedule))?;
-
-    let next = format_time(next);
-    let text = format!("The schedule is on, and first runs at {next}. Recorded in entry {seq}.");
-    Ok(Outcome::new(Status::Ok, text))
+    let outcome = record_schedule(console, client, &schedule).await?;
+    Ok(Box::pin(let_schedule_expire(console, client, outcome)).await)
 }
 
 /// Saves the schedule in the settings, for every console.
@@ -326,23 +288,6 @@ async fn mirror_settings(console: &Console) -> anyhow::Result<()> {
     update_stored_state(console, |state| state.schedule = Some(schedule))
 }
 
-async fn switch_off(console: &Console, client: &Client) -> anyhow::Result<Outcome> {
-    // Erasures must stop even if the record fails.
-    update_stored_state(console, |state| state.schedule = None)?;
-    let entry = record_task(client, "retention_schedule_off", json!({}))
-        .await
-        .map_err(|error| {
-            anyhow!(
-                "The schedule is off, but not recorded: {}",
-                describe_error(&error)
-            )
-        })?;
-
-    let seq = entry.seq();
-    let actor = &entry.entry.actor;
-    let text = format!("The schedule is off. Recorded in entry {seq}, by {actor}.");
-    Ok(Outcome::new(Status::Ok, text))
-}
 
 fn require_same_rules(rules: &Rules, digest: &str) -> anyhow::Result<()> {
     ensure!(

@@ -267,7 +267,7 @@ pub(super) async fn save(
         Ok(Outcome::new(Status::Ok, text))
     };
     submission
-        .once(&console, Action::ChangeFiles, "/cache", change)
+        .once(&console, Action::SetPrices, "/cache", change)
         .await
 }
 

@@ -14,7 +14,7 @@ const PAGES: &str = "/ /cases /case?id=a /case/evidence?id=a /case/page?id=a /fi
     /finding?id=a /findings?answer=no \
     /drift /search /trace?id=a /entries /entry?seq=3 /queries /queries/holds \
     /queries/holds?format=csv /dashboards/calls /sql /reports /report /integrity /cache \
-    /questions /questions/holds /sheets/calls /access-request /erase /retention /retention/rules \
+    /access-request /erase /retention /retention/rules \
     /cached-answers/ab /models /model?name=m /model/document?contents=3 /readiness \
     /search/api-key /time-zone /case/retract?id=a /settings /unknown";
 
