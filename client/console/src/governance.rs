@@ -29,7 +29,6 @@ pub(crate) use models::Models;
 pub(crate) use results::{RequiredReview, ResultChange, StoredReview, UnapprovedUse};
 pub(crate) use summaries::{ChangedCases, ScanCursor, Summaries, VerdictChange, Verdicts};
 
-
 /// Stands for the overall question "Governed?" where one of the single questions could be named.
 pub(crate) const GOVERNED: Option<Question> = None;
 
@@ -66,7 +65,6 @@ pub(crate) fn approvers(settings: &Settings, folder: &Path) -> anyhow::Result<Ve
         None => legacy::approvers(folder),
     }
 }
-
 
 impl Judge {
     pub(crate) fn load(snapshot: &Snapshot, folder: &Path) -> anyhow::Result<Self> {

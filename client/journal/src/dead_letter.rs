@@ -13,6 +13,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use candor_ledger::digest::sha3_256_parts;
 use candor_ledger::escape::escaped;
+use candor_ledger::text::without_bom;
 use candor_ledger::time::Micros;
 use candor_storage::file::{AtomicWrite, create_private_directory, sync_parent};
 use serde::{Deserialize, Serialize};
@@ -212,9 +213,7 @@ impl DeadLetters {
     /// Reads a dead letter.
     pub fn read(&self, id: &str) -> io::Result<DeadLetter> {
         let bytes = fs::read(self.file(id)?)?;
-        // An editor may have added a byte order mark.
-        let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes);
-        Ok(serde_json::from_slice(bytes)?)
+        Ok(serde_json::from_slice(without_bom(&bytes))?)
     }
 
     /// Queues a dead letter, so that the gateway sends it again. If the ledger rejects it again,

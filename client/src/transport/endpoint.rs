@@ -21,7 +21,6 @@ use candor_proto::record_v1::read_service_client::ReadServiceClient;
 use candor_proto::record_v1::record_service_client::RecordServiceClient;
 use candor_proto::record_v1::search_service_client::SearchServiceClient;
 use candor_proto::record_v1::tenant_service_client::TenantServiceClient;
-use candor_proto::tls::host_of;
 use candor_proto::unary::UnaryChannel;
 use candor_runtime::locked;
 use tokio::time::Instant;
@@ -437,8 +436,8 @@ fn describe_status(status: &Status, uri: &str) -> String {
 }
 
 pub(crate) fn is_loopback(uri: &str) -> bool {
-    let (_, address) = uri.split_once("://").unwrap_or_default();
-    let host = host_of(address);
+    let uri: tonic::transport::Uri = uri.parse().unwrap_or_default();
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 

@@ -157,7 +157,7 @@ impl Run<'_> {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let response = self.cluster.http_get(node, "/readyz");
-            if matches!(&response, Ok(text) if text.starts_with("HTTP/1.1 200")) {
+            if response.is_ok() {
                 return Ok(());
             }
             ensure!(Instant::now() < deadline, "node {node}: {response:?}");

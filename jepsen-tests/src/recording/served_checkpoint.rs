@@ -1,7 +1,6 @@
 //! Reads the checkpoint that a node serves over HTTP.
 
 use anyhow::{Context as _, ensure};
-pub use candor_local::http::get_request;
 
 /// The checkpoint's URL path.
 pub const PATH: &str = "/checkpoint";
@@ -20,4 +19,9 @@ pub fn note_of(response: &str) -> anyhow::Result<String> {
     let length: usize = length.context("missing content length")?.parse()?;
     ensure!(head.starts_with("HTTP/1.1 200") && note.len() == length);
     Ok(note.to_owned())
+}
+
+/// Formats a request for the simulated network, on which no HTTP library runs.
+pub fn get_request(path: &str) -> String {
+    format!("GET {path} HTTP/1.1\r\nHost: n\r\nConnection: close\r\n\r\n")
 }

@@ -344,8 +344,8 @@ async fn wait_for_damage(cluster: &Cluster, node: u64) -> GetStatusResponse {
 }
 
 fn not_ready(cluster: &Cluster, node: u64) {
-    let response = cluster.http_get(node, "/readyz").unwrap();
-    assert!(response.starts_with("HTTP/1.1 503"), "{response}");
+    let response = cluster.http_get(node, "/readyz").unwrap_err().to_string();
+    assert!(response.starts_with("status 503"), "{response}");
     assert!(response.contains(LINES), "{response}");
     let metrics = cluster.http_get(node, "/metrics").unwrap();
     assert!(metrics.contains(r#"candor_storage_damages_total{kind="ledger"} 1"#));

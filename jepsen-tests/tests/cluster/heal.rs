@@ -169,10 +169,7 @@ async fn healed(cluster: &Cluster, node: u64, before: u64) {
                     .status(node)
                     .await
                     .is_ok_and(|status| status.damages.is_empty())
-                && cluster
-                    .http_get(node, "/readyz")
-                    .unwrap()
-                    .starts_with("HTTP/1.1 200")
+                && cluster.http_get(node, "/readyz").is_ok()
             {
                 return;
             }

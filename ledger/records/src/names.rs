@@ -166,6 +166,7 @@ pub fn person_spellings(typed: &str, ever_folded: bool) -> Vec<String> {
     distinct([folded, exact, typed.to_owned()])
 }
 
+/// Unlike `percent_encoding`, it refuses a stray `%`. Signed reports show such a name as stored.
 fn percent_decode(text: &str) -> Option<String> {
     let mut parts = text.split('%');
     let mut bytes = parts.next()?.as_bytes().to_vec();

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::contents::Contents;
 use candor_ledger::ids::Seq;
+use candor_ledger::text::without_bom;
 use candor_ledger::time::Micros;
 use candor_ledger::verify::clock::EntryDate;
 use candor_ledger::verify::{Fault, Finding};
@@ -108,7 +109,7 @@ impl CaseTally {
     /// Says what is wrong with it. The report's verdict will have that too.
     pub fn add(&mut self, line: Vec<u8>) -> Result<(), Box<Finding>> {
         // An editor may have added a byte-order mark, or an empty line.
-        let json = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line);
+        let json = without_bom(&line);
         if json.trim_ascii().is_empty() {
             return Ok(());
         }

@@ -2,38 +2,12 @@
 
 use std::time::Duration;
 
-/// Parses one or more integers, each followed by a unit: `d`, `h`, `m`, `s` or `ms`.
+/// Parses one or more numbers, each followed by a unit such as `d`, `h`, `m`, `s` or `ms`.
 ///
 /// The result is capped at `u64::MAX` milliseconds, so that adding it to a time cannot overflow.
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let mut remaining = text.trim();
-    let mut total = Duration::ZERO;
-    if remaining.is_empty() {
-        return Err(format!("expected {EXPECTED}"));
-    }
-
-    while !remaining.is_empty() {
-        let (digits, rest) = split_while(remaining, |c| c.is_ascii_digit());
-        let (unit, rest) = split_while(rest, |c| c.is_ascii_alphabetic());
-        let number: u64 = digits.parse().map_err(|_| {
-            format!("`{remaining}` does not start with an integer; expected {EXPECTED}")
-        })?;
-        let unit_ms: u32 = match unit {
-            "d" => 86_400_000,
-            "h" => 3_600_000,
-            "m" | "min" => 60_000,
-            "s" => 1_000,
-            "ms" => 1,
-            "" => return Err(format!("`{digits}` has no unit; expected {EXPECTED}")),
-            other => return Err(format!("unknown unit `{other}`; expected {EXPECTED}")),
-        };
-
-        total = Duration::from_millis(number)
-            .checked_mul(unit_ms)
-            .and_then(|part| total.checked_add(part))
-            .ok_or_else(|| format!("`{text}` is too long"))?;
-        remaining = rest.trim_start();
-    }
+    let total =
+        humantime::parse_duration(text).map_err(|error| format!("{error}; expected {EXPECTED}"))?;
     Ok(total.min(Duration::from_millis(u64::MAX)))
 }
 
@@ -60,10 +34,6 @@ pub fn positive(duration: Duration) -> Result<Duration, String> {
 
 const EXPECTED: &str = "a duration such as `1h`, `90s`, `1h30m`, `250ms` or `7d`";
 
-fn split_while(text: &str, matches: impl Fn(char) -> bool) -> (&str, &str) {
-    text.split_at(text.find(|c| !matches(c)).unwrap_or(text.len()))
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
@@ -88,9 +58,8 @@ mod tests {
             "",
             "h",
             "1",
-            "1.5h",
             "-1h",
-            "1y",
+            "1x",
             "1h30",
             "18446744073709551615m",
             "99999999999999999999h",

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, DirEntry, File, Metadata, OpenOptions, TryLockError};
-use std::io::{self, BufWriter, ErrorKind, Write as _};
+use std::io::{self, BufWriter, Write as _};
 #[cfg(unix)]
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// Temporary files are named `.candor-<process>-<number>.tmp`. Readers of Parquet skip such names.
+use tempfile::{NamedTempFile, TempPath};
+
+/// Temporary files are named `.candor-<random>.tmp`. Readers of Parquet skip such names.
 const TEMPORARY_PREFIX: &str = ".candor-";
 const TEMPORARY_SUFFIX: &str = ".tmp";
 
@@ -92,46 +93,38 @@ impl<'a> AtomicWrite<'a> {
         self,
         contents: impl FnOnce(&mut BufWriter<&File>) -> io::Result<()>,
     ) -> io::Result<u64> {
-        let (file, temporary) = self.create_temporary()?;
-        let written = self
-            .write_and_sync(&file, contents)
-            .and_then(|size| self.publish(&temporary).map(|()| size));
+        // It is removed when dropped: it may hold secrets, and the disk may be full.
+        let temporary = self.create_temporary()?;
+        let size = self.write_and_sync(temporary.as_file(), contents)?;
 
-        // A new file is published as a hard link, which leaves the temporary name behind.
-        if written.is_err() || self.must_be_new {
-            // It may hold secrets, and takes space on a disk that may be full.
-            drop(fs::remove_file(&temporary));
+        if self.must_be_new {
+            temporary.persist_noclobber(self.path)?;
+        } else {
+            temporary.persist(self.path)?;
         }
-
-        let size = written?;
         sync_parent(self.path)?;
         Ok(size)
     }
 
-    fn create_temporary(&self) -> io::Result<(File, PathBuf)> {
-        static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
-
+    fn create_temporary(&self) -> io::Result<NamedTempFile> {
         let mut options = write_options(self.is_private);
         options.create_new(true);
         if let Some(path) = self.temporary {
             // A leftover may have other permissions. If it cannot be removed, `open` fails.
             drop(fs::remove_file(path));
-            return Ok((options.open(path)?, path.to_owned()));
+            let file = options.open(path)?;
+            return Ok(NamedTempFile::from_parts(
+                file,
+                TempPath::try_from_path(path)?,
+            ));
         }
 
         let directory = parent(self.path);
-        let process = std::process::id();
         remove_stale_files_once(directory);
-        loop {
-            let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
-            let name = format!("{TEMPORARY_PREFIX}{process}-{number}{TEMPORARY_SUFFIX}");
-            let path = directory.join(name);
-            match options.open(&path) {
-                // Processes in different containers can have the same id.
-                Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-                opened => return Ok((opened?, path)),
-            }
-        }
+        tempfile::Builder::new()
+            .prefix(TEMPORARY_PREFIX)
+            .suffix(TEMPORARY_SUFFIX)
+            .make_in(directory, |path| options.open(path))
     }
 
     /// Writes the temporary file durably, and returns its size.
@@ -152,21 +145,6 @@ impl<'a> AtomicWrite<'a> {
 
         file.sync_all()?;
         Ok(file.metadata()?.len())
-    }
-
-    /// Gives the complete temporary file its final name.
-    fn publish(&self, temporary: &Path) -> io::Result<()> {
-        if self.must_be_new {
-            match fs::hard_link(temporary, self.path) {
-                // FAT and some network file systems have no links. There the name is claimed first,
-                // and a crash can leave it empty.
-                Err(error) if error.kind() != ErrorKind::AlreadyExists => {
-                    File::create_new(self.path)?;
-                }
-                linked => return linked,
-            }
-        }
-        fs::rename(temporary, self.path)
     }
 }
 

@@ -1,14 +1,20 @@
-//! A minimal HTTP client for probing a node from its own machine.
+//! Probes a node from its own machine.
 
+use std::error::Error;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use candor_proto::tls::Tls;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use http_body_util::{BodyExt as _, Limited};
+use hyper::client::conn::http1;
+use hyper::header::HOST;
+use hyper::{Request, StatusCode};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 /// Maximum size of a response. The probed pages have only a few lines.
-const RESPONSE_LEN_MAX: u64 = 1 << 20;
+const RESPONSE_LEN_MAX: usize = 1 << 20;
 
 /// Requests a page from the node at this address. Returns whether the status is 200, and the body.
 ///
@@ -36,21 +42,23 @@ pub(crate) fn local_address(listening: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, listening.port())
 }
 
-async fn request_page<S>(mut stream: S, path: &str) -> io::Result<(bool, String)>
+async fn request_page<S>(stream: S, path: &str) -> io::Result<(bool, String)>
 where
-    S: AsyncRead + AsyncWrite + Unpin,
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let request = format!("GET {path} HTTP/1.1\r\nhost: node\r\nconnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    stream.flush().await?;
+    let exchange = async {
+        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+        tokio::spawn(connection);
 
-    let mut response = String::new();
-    let mut stream = stream.take(RESPONSE_LEN_MAX);
-    stream.read_to_string(&mut response).await?;
+        let request = Request::get(path).header(HOST, "node");
+        let response = sender.send_request(request.body(String::new())?).await?;
+        let is_ok = response.status() == StatusCode::OK;
+        let body = Limited::new(response.into_body(), RESPONSE_LEN_MAX);
+        let text = String::from_utf8(body.collect().await?.to_bytes().into())?;
+        Ok::<_, Box<dyn Error + Send + Sync>>((is_ok, text))
+    };
 
-    let (head, text) = response
-        .split_once("\r\n\r\n")
-        .filter(|(head, _)| head.starts_with("HTTP/1.1 "))
-        .ok_or_else(|| io::Error::other("the response is not from a Candor node"))?;
-    Ok((head.starts_with("HTTP/1.1 200"), text.to_owned()))
+    let foreign =
+        |error| io::Error::other(format!("the response is not from a Candor node: {error}"));
+    exchange.await.map_err(foreign)
 }

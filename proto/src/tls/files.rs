@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use encoding_rs::UTF_8;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -154,9 +155,10 @@ impl Contents {
             return Ok(None);
         };
         let chain = certificates(&paths.certificate, certificate)?;
-        let key = PrivateKeyDer::from_pem_slice(strip_bom(&paths.key, key)?).map_err(|error| {
-            TlsError::new(&paths.key, format!("contains no PEM private key: {error}"))
-        })?;
+        let key =
+            PrivateKeyDer::from_pem_slice(UTF_8.decode(key).0.as_bytes()).map_err(|error| {
+                TlsError::new(&paths.key, format!("contains no PEM private key: {error}"))
+            })?;
         Ok(Some(Identity { chain, key }))
     }
 }
@@ -179,7 +181,7 @@ pub(super) struct Identity {
 
 fn certificates(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let parsed: Result<Vec<_>, _> =
-        CertificateDer::pem_slice_iter(strip_bom(path, bytes)?).collect();
+        CertificateDer::pem_slice_iter(UTF_8.decode(bytes).0.as_bytes()).collect();
     match parsed {
         Ok(parsed) if parsed.is_empty() => Err(TlsError::new(path, "contains no PEM certificate")),
         Ok(parsed) => Ok(parsed),
@@ -188,12 +190,4 @@ fn certificates(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>
             format!("is not a valid PEM file: {error}"),
         )),
     }
-}
-
-/// Strips a UTF-8 byte order mark, and rejects UTF-16.
-fn strip_bom<'a>(path: &Path, bytes: &'a [u8]) -> Result<&'a [u8], TlsError> {
-    if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
-        return Err(TlsError::new(path, "is UTF-16: save it as UTF-8"));
-    }
-    Ok(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes))
 }

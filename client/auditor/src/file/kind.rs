@@ -5,6 +5,7 @@ use std::{fmt, fs, io};
 
 use candor_ledger::export::{ENTRIES_FILE, EXPORT_FILE};
 use candor_ledger::head::Head;
+use candor_ledger::text::without_bom;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -164,7 +165,7 @@ impl Kind {
 
     /// Recognises the kinds that are not read as one text, from the start of a file.
     pub(super) fn detect_from_start(start: &[u8]) -> Result<Option<Self>, &'static str> {
-        let start = start.strip_prefix("\u{feff}".as_bytes()).unwrap_or(start);
+        let start = without_bom(start);
         let start = start.trim_ascii_start();
         if let Some((_, problem)) = NOT_ALONE
             .iter()

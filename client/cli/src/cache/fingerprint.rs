@@ -11,6 +11,7 @@ use candor_ledger::decimal::Decimal;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::SemanticMatch;
 use candor_ledger::fingerprint::{FieldError, FingerprintFields as Computation};
+use candor_ledger::text::without_bom;
 use candor_ledger::text::{self, TextError};
 use clap::{Args, ValueEnum};
 use serde_json::Value;
@@ -91,9 +92,6 @@ pub(crate) struct FieldArgs {
     #[arg(long, value_name = "NAME")]
     pub(crate) computation_type: Option<String>,
 }
-
-/// The UTF-8 byte-order mark, which some editors write at the start of a file.
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// A cache pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -228,7 +226,7 @@ impl FieldArgs {
     fn read_prompt(&self, file: &Path) -> anyhow::Result<Vec<u8>> {
         let path = file.display();
         let bytes = std::fs::read(file).with_context(|| format!("cannot read `{path}`"))?;
-        let mut trimmed = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes);
+        let mut trimmed = without_bom(&bytes);
         while let [rest @ .., b'\r' | b'\n'] = trimmed {
             trimmed = rest;
         }

@@ -13,6 +13,7 @@ use candor_services::recovery;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use tokio::time::Instant;
+use tonic::transport::Uri;
 
 use crate::common::duration;
 use crate::common::output::{Output, write_data, write_file};
@@ -395,16 +396,14 @@ impl ClusterFlags {
 /// Parses `host:port`, optionally with an `https://` or `http://` prefix. The operator's token is
 /// sent to this address, so a bare number or name is rejected before connecting.
 fn parse_address(text: &str) -> Result<String, String> {
-    let rest = ["https://", "http://"]
-        .into_iter()
-        .find_map(|scheme| text.strip_prefix(scheme))
-        .unwrap_or(text);
-    let rest = rest.strip_suffix('/').unwrap_or(rest);
-
-    let (host, port) = rest.rsplit_once(':').unwrap_or_default();
-    let is_host = !host.is_empty() && !host.contains(['/', '@']);
-    match port.parse::<u16>() {
-        Ok(1..) if is_host => Ok(text.to_owned()),
+    let port = text.parse::<Uri>().ok().and_then(|uri| {
+        let is_plain = !uri.authority()?.as_str().contains('@') && uri.path().len() <= 1;
+        let is_http = matches!(uri.scheme_str(), None | Some("http" | "https"));
+        uri.port_u16()
+            .filter(|_| is_plain && is_http && uri.host() != Some(""))
+    });
+    match port {
+        Some(1..) => Ok(text.to_owned()),
         _ => Err("expected a client address, `host:port`".to_owned()),
     }
 }

@@ -113,7 +113,8 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
     let text = match &args.json {
         None => "{}".to_owned(),
         Some(path) if path.as_os_str() == "-" => {
-            std::io::read_to_string(std::io::stdin()).context("cannot read standard input")?
+            let input = std::io::read_to_string(std::io::stdin());
+            candor_ledger::text::read(input.context("cannot read standard input")?.as_bytes())?
         }
         Some(path) => session::read_text(path)?,
     };
@@ -121,8 +122,8 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
         Some(schema) => schema.clone(),
         None => format!("candor.{}/1", args.kind),
     };
-    let mut fields = parse_fields(text.trim_start_matches('\u{feff}'))
-        .map_err(|error| Usage(format!("--json: the record {error}")))?;
+    let mut fields =
+        parse_fields(&text).map_err(|error| Usage(format!("--json: the record {error}")))?;
     let mut options = serde_json::Map::new();
     typed::set(&args.kind, &schema, &mut options, &args.fields);
     fields.extend(

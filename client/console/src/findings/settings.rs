@@ -119,7 +119,6 @@ pub(crate) fn check(alerts: &Alerts) -> anyhow::Result<()> {
     Ok(())
 }
 
-
 impl Default for AlertSettings {
     fn default() -> Self {
         Self {

@@ -21,9 +21,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::task::block_in_place;
 
-use crate::legacy;
 use super::Selection;
 use super::fairness::{Analysis, Rates};
+use crate::legacy;
 use crate::replica::Snapshot;
 use crate::sql::Engine;
 

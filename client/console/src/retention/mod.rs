@@ -168,7 +168,9 @@ impl Rules {
 
     /// Returns a digest that identifies the rules, whatever the layout of their file.
     pub(crate) fn digest(&self) -> anyhow::Result<String> {
-        Ok(hex::encode(sha256_parts(&[toml::to_string(self)?.as_bytes()])))
+        Ok(hex::encode(sha256_parts(&[
+            toml::to_string(self)?.as_bytes()
+        ])))
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -7,13 +7,13 @@ use candor_ledger::time::Micros;
 use candor_test_support::mock::{self, lock};
 use serde_json::json;
 
-use crate::legacy::RETENTION as FILE;
 use super::due::DuePages;
 use super::expiry::recorder::Recorder as _;
 use super::forecast::Forecast;
 use super::minimums::Minimums;
 use super::schedule::{Run, Schedule, ScheduleState};
 use super::{Rules, early};
+use crate::legacy::RETENTION as FILE;
 use crate::reports::{ReportArgs, Sources};
 use crate::sql::Engine;
 use crate::testing::{Ledger, assert_contains, error_text, rows, tables, with_ledger};

@@ -2,6 +2,7 @@
 
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
+use candor_ledger::text::without_bom;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use schemars::JsonSchema;
@@ -119,8 +120,7 @@ fn parse_query<T: DeserializeOwned>(call: &ApiCall) -> Result<T, Problem> {
 
 fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
     let invalid = |error: String| Problem::new(Code::InvalidJson, format!("invalid JSON: {error}"));
-    let text = str::from_utf8(body).map_err(|error| invalid(error.to_string()))?;
-    let text = text.trim_start_matches('\u{feff}');
+    let text = str::from_utf8(without_bom(body)).map_err(|error| invalid(error.to_string()))?;
 
     // This parser rejects a repeated key, of which serde would drop a value in silence.
     if !candor_records::json::parse(text)

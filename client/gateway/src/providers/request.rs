@@ -7,6 +7,7 @@ use bytes::Bytes;
 use candor_client::confirm::Layout;
 use candor_client::{FieldsWithParameters, forms};
 use candor_ledger::fingerprint::FieldError;
+use candor_ledger::text::without_bom;
 use candor_records::files;
 use candor_records::wire::multipart;
 use percent_encoding::percent_decode_str;
@@ -278,7 +279,7 @@ fn read_object(api: Api, headers: &HeaderMap, body: &[u8]) -> Option<Value> {
 /// Reads JSON that providers accept although it is not strictly valid: with half an emoji, or after a
 /// byte order mark.
 fn repair_object(api: Api, body: &[u8]) -> Option<Value> {
-    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    let body = without_bom(body);
     if api.operation() == Operation::Auxiliary || !body.trim_ascii_start().starts_with(b"{") {
         return None;
     }

@@ -2,6 +2,7 @@
 
 use axum::http::HeaderMap;
 use bytes::Bytes;
+use candor_ledger::text::without_bom;
 use candor_records::wire::text_run::TextRun;
 use serde_json::Value;
 
@@ -264,8 +265,4 @@ impl StreamParser {
 /// Checks whether `event` is the extra event that `include_usage` adds.
 fn is_usage_only(event: &Value) -> bool {
     event.at("choices").as_array().is_some_and(Vec::is_empty) && event.at("usage").is_object()
-}
-
-fn without_bom(bytes: &[u8]) -> &[u8] {
-    bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes)
 }

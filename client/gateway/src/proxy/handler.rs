@@ -9,6 +9,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use candor_ledger::entry::Subject;
+use candor_ledger::text::without_bom;
 use tokio_util::sync::CancellationToken;
 
 use crate::api_error::{ApiError, ErrorCode};
@@ -96,7 +97,7 @@ fn read_call(
     }
 
     // An upload is not parsed, and its bytes would count as structure.
-    let text = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body);
+    let text = without_bom(&body);
     let is_json = matches!(text.trim_ascii_start(), [b'{' | b'[', ..]);
     if is_json && api.is_parsed() {
         body = reserve_for_parsing(gateway, api, body, parse_cost::of_json)?;

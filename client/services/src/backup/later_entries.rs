@@ -16,6 +16,7 @@ use candor_ledger::export::{
 };
 use candor_ledger::note::NOTE_LEN_MAX;
 use candor_ledger::text;
+use candor_ledger::text::without_bom;
 use candor_node::cluster::redo::Redo;
 use candor_node::data::store::ENTRIES_PER_FILE;
 use candor_node::env::offline::{entry_files, open_entry_file};
@@ -32,8 +33,6 @@ use super::node_copy::NodeCopy;
 use super::published::{ManifestState, TAIL};
 use super::surviving::Surviving;
 use super::tail;
-
-const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 
 /// A source of entries that are newer than the backup.
 pub(super) struct EntrySource {
@@ -327,10 +326,7 @@ impl LaterEntries {
         let mut is_feed = false;
         for line in BufReader::new(File::open(path)?).split(b'\n') {
             let line = line?;
-            let line = line
-                .strip_prefix(UTF8_BOM)
-                .unwrap_or(&line)
-                .trim_ascii_end();
+            let line = without_bom(&line).trim_ascii_end();
             let Ok(FeedLine {
                 seq,
                 checkpoint,
@@ -375,10 +371,7 @@ impl LaterEntries {
         let mut file = open_entry_file(path)?;
         let mut line = Vec::new();
         while file.read_until(b'\n', &mut line)? > 0 {
-            let trimmed = line
-                .strip_prefix(UTF8_BOM)
-                .unwrap_or(&line)
-                .trim_ascii_end();
+            let trimmed = without_bom(&line).trim_ascii_end();
             // A node that crashed may have left its last entry partially written.
             let is_torn = !line.ends_with(b"\n") && parse_entry(trimmed).is_err();
             if !is_torn && !trimmed.is_empty() {

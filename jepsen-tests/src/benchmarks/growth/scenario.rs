@@ -163,7 +163,7 @@ async fn measure_restart(cluster: &mut Cluster, timeout: Duration) -> anyhow::Re
     cluster.spawn(KILLED)?;
     loop {
         let response = cluster.http_get(KILLED, "/readyz");
-        if response.is_ok_and(|response| response.starts_with("HTTP/1.1 200")) {
+        if response.is_ok() {
             return Ok(started_at.elapsed());
         }
         ensure!(

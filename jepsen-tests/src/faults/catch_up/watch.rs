@@ -183,7 +183,7 @@ impl Run<'_> {
 
     fn is_ready(&self, node: u64) -> bool {
         let response = self.cluster.http_get(node, "/readyz");
-        response.is_ok_and(|response| response.starts_with("HTTP/1.1 200"))
+        response.is_ok()
     }
 
     /// Returns the leader's ledger size.

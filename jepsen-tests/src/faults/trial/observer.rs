@@ -92,6 +92,6 @@ impl Poller {
     async fn note(&self) -> anyhow::Result<String> {
         let address = self.http_address.clone();
         let fetch = move || http::get(&address, served_checkpoint::PATH, PROBE_TIMEOUT);
-        served_checkpoint::note_of(&tokio::task::spawn_blocking(fetch).await??)
+        tokio::task::spawn_blocking(fetch).await?
     }
 }

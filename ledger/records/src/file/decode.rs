@@ -1,32 +1,26 @@
 //! Decodes a text file to UTF-8. Invalid bytes are an error, never a replacement character.
+//!
+//! `encoding_rs_io` always replaces them, and a row with U+FFFD may be an honest one.
 
 use std::io::{self, BufRead, BufReader, Read};
 
-use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Decoder, DecoderResult, Encoding};
 
 use super::{BUFFER_BYTES, invalid};
 
-/// Returns a reader that decodes from the encoding named `label`, or else from a detected one. A
-/// byte order mark takes precedence over `label`.
+/// Returns a reader that decodes from the encoding named `label`, or else from UTF-8. A byte
+/// order mark takes precedence over `label`.
 pub(super) fn utf8_reader(bytes: impl Read, label: Option<&str>) -> io::Result<impl Read> {
-    let mut bytes = BufReader::with_capacity(BUFFER_BYTES, bytes);
-    let encoding = match (label, bytes.fill_buf()?) {
-        (Some(label), _) => {
-            Encoding::for_label_no_replacement(label.as_bytes()).ok_or_else(|| {
-                invalid(format!(
-                    "unknown encoding `{label}`: expected one such as windows-1252"
-                ))
-            })?
-        }
-        // In UTF-16, every other byte of ASCII text is zero.
-        (None, [1..=255, 0, _, 0, ..]) => UTF_16LE,
-        (None, [0, 1..=255, 0, _, ..]) => UTF_16BE,
-        (None, _) => UTF_8,
-    };
+    let label = label.unwrap_or("utf-8");
+    let encoding = Encoding::for_label_no_replacement(label.as_bytes()).ok_or_else(|| {
+        invalid(format!(
+            "unknown encoding `{label}`: expected one such as windows-1252"
+        ))
+    })?;
 
     let decoded = io::Cursor::new(Vec::new());
     Ok(Utf8Reader {
-        bytes,
+        bytes: BufReader::with_capacity(BUFFER_BYTES, bytes),
         decoder: encoding.new_decoder(),
         decoded,
         line: 1,

@@ -112,7 +112,7 @@ impl Mapping {
     /// # Errors
     /// Names the invalid key or value.
     pub fn parse(text: &str) -> Result<Self, String> {
-        toml::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| error.to_string())
+        toml::from_str(text).map_err(|error| error.to_string())
     }
 
     /// Returns the text of a mapping file.

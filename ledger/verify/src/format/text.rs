@@ -12,8 +12,7 @@ pub enum TextError {
         /// Length of the valid prefix.
         valid_len: usize,
     },
-    /// The file has a UTF-16 byte-order mark, or a zero byte, which UTF-8 text files do not
-    /// contain.
+    /// The file has a zero byte, as text in UTF-16 does.
     #[error("the file is UTF-16 or binary: save it as UTF-8")]
     Utf16,
 }
@@ -28,7 +27,7 @@ pub enum TextError {
 /// # Errors
 /// [`TextError`] for other encodings.
 pub fn read(bytes: &[u8]) -> Result<String, TextError> {
-    if UTF_16_MARKS.iter().any(|mark| bytes.starts_with(mark)) || bytes.contains(&0) {
+    if bytes.contains(&0) {
         return Err(TextError::Utf16);
     }
 
@@ -38,7 +37,7 @@ pub fn read(bytes: &[u8]) -> Result<String, TextError> {
 
     // Allocate once: reallocating would leave copies of a secret in memory.
     let mut cleaned = String::with_capacity(text.len() + 1);
-    let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
 
     // A browser does not ignore a no-break space, which at the end of a line disables a style rule.
     let is_page = text.trim_start().starts_with('<');
@@ -51,11 +50,11 @@ pub fn read(bytes: &[u8]) -> Result<String, TextError> {
     Ok(cleaned)
 }
 
-/// The byte-order mark.
-const BYTE_ORDER_MARK: char = '\u{feff}';
-
-/// The UTF-16 byte-order marks, little- and big-endian.
-const UTF_16_MARKS: [[u8; 2]; 2] = [[0xff, 0xfe], [0xfe, 0xff]];
+/// Drops the byte-order mark that some editors put before UTF-8.
+#[doc(hidden)]
+pub fn without_bom(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
+}
 
 /// Parses a decimal number without sign or leading zeros.
 pub(crate) fn parse_decimal(text: &str) -> Option<u64> {
@@ -79,45 +78,15 @@ pub fn parse_base64(text: &str) -> Option<Vec<u8>> {
 #[doc(hidden)]
 pub fn parse_hex<const N: usize>(text: impl AsRef<[u8]>) -> Option<[u8; N]> {
     let text = text.as_ref();
-    if text.len() != 2 * N {
+    // The library also takes capitals and `0x`. Without an early exit, this check is vectorized.
+    let is_foreign = |byte: &u8| byte.is_ascii_uppercase() || *byte == b'x';
+    if text
+        .iter()
+        .fold(false, |found, byte| found | is_foreign(byte))
+    {
         return None;
     }
-
-    let mut bytes = [0; N];
-    let mut seen_bits = 0;
-    for (to, from) in bytes.chunks_mut(HEX_CHUNK / 2).zip(text.chunks(HEX_CHUNK)) {
-        let mut digits = [b'0'; HEX_CHUNK];
-        let (taken, _) = digits.split_at_mut(from.len());
-        taken.copy_from_slice(from);
-        for digit in &mut digits {
-            *digit = hex_digit(*digit);
-            seen_bits |= *digit;
-        }
-
-        let (pairs, _) = digits.as_chunks();
-        for (to, [high, low]) in to.iter_mut().zip(pairs) {
-            *to = high << 4 | low;
-        }
-    }
-
-    // Only an invalid character sets one of the upper four bits.
-    (seen_bits < 16).then_some(bytes)
-}
-
-/// The number of digits decoded at once. The compiler vectorizes a loop of fixed length that has no
-/// early exit.
-const HEX_CHUNK: usize = 32;
-
-/// Returns a hex digit's value, or a value above 15 for any other character.
-fn hex_digit(char: u8) -> u8 {
-    let digit = char.wrapping_sub(b'0');
-    let letter = char.wrapping_sub(b'a');
-    let digit_or_none = if digit < 10 { digit } else { u8::MAX };
-    if letter < 6 {
-        letter + 10
-    } else {
-        digit_or_none
-    }
+    hex::decode_to_array(text).ok()
 }
 
 /// Decodes base64 of exactly 32 bytes.

@@ -1,6 +1,7 @@
 //! Key files that are encrypted with a passphrase, in the format of `age`.
 
 use age::scrypt::{Identity, Recipient};
+use candor_ledger::text::without_bom;
 
 /// scrypt with 2^18 blocks, as in `age -p`. It takes 256 MiB and about a second.
 const WORK_FACTOR: u8 = 18;
@@ -11,7 +12,7 @@ const WORK_FACTOR_MAX: u8 = 22;
 
 /// Whether these are the first bytes of an `age` file, binary or armored.
 pub fn is_encrypted(bytes: &[u8]) -> bool {
-    let bytes = strip_bom(bytes);
+    let bytes = without_bom(bytes);
     bytes.starts_with(b"age-encryption.org/") || bytes.starts_with(b"-----BEGIN AGE ENCRYPTED FILE")
 }
 
@@ -52,15 +53,10 @@ fn encrypt_with_work_factor(text: &str, passphrase: &str, factor: u8) -> std::io
 pub fn decrypt(bytes: &[u8], passphrase: &str) -> std::io::Result<String> {
     let mut identity = Identity::new(passphrase.into());
     identity.set_max_work_factor(WORK_FACTOR_MAX);
-    let plain = age::decrypt(&identity, strip_bom(bytes)).map_err(|error| {
+    let plain = age::decrypt(&identity, without_bom(bytes)).map_err(|error| {
         std::io::Error::other(format!(
             "the passphrase is wrong, or the file is damaged: {error}"
         ))
     })?;
     candor_ledger::text::read(&plain).map_err(std::io::Error::other)
-}
-
-/// Strips the byte order mark that some editors add to an armored file.
-fn strip_bom(bytes: &[u8]) -> &[u8] {
-    bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes)
 }

@@ -501,5 +501,5 @@ fn to_stored(Delta { key, after, .. }: &Delta) -> Change {
 
 fn cache_record(cache: &mut RecordCache, key: &SharedBytes, record: Option<SharedBytes>) {
     let bytes = key.len() + record.as_ref().map_or(0, |record| record.len()) + OVERHEAD_BYTES;
-    cache.insert(key, record, bytes);
+    cache.insert(Arc::clone(key), record, bytes);
 }

@@ -344,9 +344,8 @@ impl Report<'_> {
 
 /// Quotes a word of a command that the operator will paste into a shell.
 pub fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,+@".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
+    let quoted = shlex::Quoter::new().allow_nul(true).quote(word);
+    quoted
+        .expect("invariant: only a NUL is refused")
+        .into_owned()
 }

@@ -288,7 +288,7 @@ impl Cluster {
     /// # Errors
     /// Fails if the node is unreachable.
     pub fn http_get(&self, node: u64, path: &str) -> anyhow::Result<String> {
-        Ok(http::get(self.http_address(node), path, WAIT_TIMEOUT)?)
+        http::get(self.http_address(node), path, WAIT_TIMEOUT)
     }
 
     /// Returns a node's complete log, across restarts.

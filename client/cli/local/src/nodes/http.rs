@@ -1,23 +1,17 @@
-//! A minimal HTTP client for probing a node.
+//! Probes a node, also from code that is not asynchronous.
 
-use std::io::{self, Read as _, Write as _};
-use std::net::TcpStream;
 use std::time::Duration;
 
-/// Sends a GET and returns the response's headers and body. `timeout` applies to each read.
+use anyhow::ensure;
+
+/// Returns the body of a page.
 ///
 /// # Errors
-/// Fails if the server is unreachable or a read times out.
-pub fn get(address: &str, path: &str, timeout: Duration) -> io::Result<String> {
-    let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(timeout))?;
-    stream.write_all(get_request(path).as_bytes())?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response)?;
-    Ok(response)
-}
-
-/// Formats a GET request for `path`.
-pub fn get_request(path: &str) -> String {
-    format!("GET {path} HTTP/1.1\r\nHost: n\r\nConnection: close\r\n\r\n")
+/// Fails if the server is unreachable or too slow, or the status is not 200.
+pub fn get(address: &str, path: &str, timeout: Duration) -> anyhow::Result<String> {
+    let request = minreq::get(format!("http://{address}{path}"));
+    let response = request.with_timeout(timeout.as_secs().max(1)).send()?;
+    let (status, body) = (response.status_code, response.as_str()?);
+    ensure!(status == 200, "status {status}: {body}");
+    Ok(body.to_owned())
 }

@@ -465,9 +465,7 @@ async fn view(cluster: &Cluster, node: u64) -> Option<GetKeysResponse> {
 }
 
 async fn until_ready(cluster: &Cluster, node: u64) {
-    let is_ready =
-        |response: &String| response.starts_with("HTTP/1.") && response.contains(" 200 ");
-    until(async || cluster.http_get(node, "/readyz").ok().filter(is_ready)).await;
+    until(async || cluster.http_get(node, "/readyz").ok()).await;
 }
 
 async fn until<T>(attempt: impl AsyncFn() -> Option<T>) -> T {

@@ -86,7 +86,6 @@ impl Action {
         }
     }
 
-
     pub(in crate::web) fn is_allowed(self, caller: &Caller, roles: &Roles) -> bool {
         self.check(caller, roles).is_ok()
     }

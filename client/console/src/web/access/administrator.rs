@@ -6,8 +6,8 @@ use candor_records::settings::Section;
 
 use super::submission::Outcome;
 use crate::settings::{Change, import_files};
-use crate::web::page::status::Status;
 use crate::web::Console;
+use crate::web::page::status::Status;
 
 impl Console {
     /// Moves the settings in files into the ledger, with the administrator's token if it has that.
@@ -16,7 +16,6 @@ impl Console {
         let client = administrator.as_ref().unwrap_or(&self.replica.client);
         import_files(client, &self.folder).await
     }
-
 
     /// Makes an administrator the first approver, unless approvers are named. It happens when they
     /// first approve, because from then on no program's approval counts without the role.

@@ -13,6 +13,7 @@ use candor_ledger::rules::roles::{NOW, Role, RoleChange, SIGN_IN_PREFIX};
 use candor_records::settings::{Group, Settings, SignIn};
 use candor_runtime::now;
 use parking_lot::Mutex;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 /// A user who signs in again within this time gets the same token.
 const REUSE: Duration = Duration::from_hours(1);
@@ -60,25 +61,15 @@ struct IssuedToken {
 /// Returns the actor of the user with this identifier. No two identifiers get the same.
 pub(in crate::web) fn actor_of(person: &str) -> String {
     // Lists of actors are separated by commas, and `~` marks a shortened name.
-    let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"%,~".contains(&byte);
-    let mut actor = format!("{SIGN_IN_PREFIX}{}", percent_encode(person, is_plain));
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b',').add(b'~');
+
+    let mut actor = format!("{SIGN_IN_PREFIX}{}", utf8_percent_encode(person, ESCAPED));
     if actor.len() > ACTOR_LEN_MAX {
         let digest = hex::encode(sha256_parts(&[person.as_bytes()]));
         actor.truncate(ACTOR_LEN_MAX - digest.len() - 1);
         actor = format!("{actor}~{digest}");
     }
     actor
-}
-
-pub(in crate::web) fn percent_encode(text: &str, is_plain: impl Fn(u8) -> bool) -> String {
-    let encode = |byte: u8| {
-        if is_plain(byte) {
-            char::from(byte).to_string()
-        } else {
-            format!("%{byte:02X}")
-        }
-    };
-    text.bytes().map(encode).collect()
 }
 
 /// Returns the right to record that the holder of these roles needs.

@@ -21,18 +21,26 @@ use candor_records::settings::SignIn;
 use jsonwebtoken::jwk::JwkSet;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use parking_lot::Mutex;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::Url;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::membership::{IssuedTokens, Membership, actor_of, percent_encode, update_roles};
+use super::membership::{IssuedTokens, Membership, actor_of, update_roles};
 use super::session::{caller, client, new_secret};
 use crate::web::health::is_token_refused;
 use crate::web::page::error::PageError;
 use crate::web::page::origin::{cookie, secure_attribute_at};
 use crate::web::page::return_to;
 use crate::web::{Console, Shared};
+
+const ESCAPED_IN_FILE_NAME: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'@')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'+')
+    .remove(b'-');
 
 /// The cookie that binds the provider's callback to the browser that started the sign-in.
 const COOKIE: &str = "candor-console-asked";
@@ -479,8 +487,7 @@ impl Provider {
             return Ok(None);
         };
 
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"@._+-".contains(&byte);
-        let mut name = percent_encode(person, is_plain);
+        let mut name = utf8_percent_encode(person, ESCAPED_IN_FILE_NAME).to_string();
         if name.starts_with('.') {
             name.replace_range(..1, "%2E");
         }

@@ -11,13 +11,12 @@ use crate::findings::record_failed_tests;
 use crate::monitoring::saved::{SavedAnalyses, SavedAnalysis};
 use crate::settings::Change;
 use crate::web::Action;
+use crate::web::Shared;
 use crate::web::access::submission::{Outcome, Submission};
 use crate::web::page::error::PageError;
 use crate::web::page::form::{Fields, InField as _};
 use crate::web::page::frame::url;
 use crate::web::page::status::Status;
-use crate::web::Shared;
-
 
 /// Saves or removes an analysis.
 pub(in crate::web) async fn change(
@@ -47,10 +46,14 @@ pub(in crate::web) async fn change(
         };
 
         let base = settings.revision(Section::Fairness);
-        Change::of(base, &SavedAnalyses { analysis })?.save(&client).await?;
+        Change::of(base, &SavedAnalyses { analysis })?
+            .save(&client)
+            .await?;
         Ok(Outcome::new(Status::Ok, text.to_owned()))
     };
-    submission.once(&console, Action::Configure, &page, change).await
+    submission
+        .once(&console, Action::Configure, &page, change)
+        .await
 }
 
 fn parse_definition(form: &Fields) -> anyhow::Result<SavedAnalysis> {

@@ -14,7 +14,6 @@ use candor_records::settings::{
     RETENTION_DAYS_MAX as DAYS_MAX, Retention, RetentionRule, Section, SectionValue as _, Settings,
 };
 
-use crate::web::page::frame::Frame;
 use super::retention::Plan;
 use crate::retention::minimums::Minimums;
 use crate::retention::{PRESETS, Rule, Rules, schedule};
@@ -25,6 +24,7 @@ use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, Submission};
 use crate::web::page::error::{PageError, PageResult, render};
 use crate::web::page::form::{Fields, InField as _, InvalidInput};
+use crate::web::page::frame::Frame;
 use crate::web::{Console, Shared};
 
 const RULES_MAX: usize = 50;
@@ -120,7 +120,10 @@ pub(super) async fn change(
         Ok((rules, change)) if form.get("save") == rules.digest()? => {
             let client = submission.user.client.clone();
             let save = save(Arc::clone(&console), client, rules, change, form.clone());
-            match submission.once(&console, Action::Configure, "/retention", save).await {
+            match submission
+                .once(&console, Action::Configure, "/retention", save)
+                .await
+            {
                 // The editor's own page would not have what was typed.
                 Err(PageError::InvalidInput(invalid)) => Err(invalid.into()),
                 saved => return Ok(saved?.into_response()),
@@ -150,7 +153,6 @@ pub(super) async fn change(
     Ok((status, render(&page)?).into_response())
 }
 
-
 fn saved_rules(settings: &Settings, folder: &Path) -> anyhow::Result<Retention> {
     match settings.get().map_err(anyhow::Error::msg)? {
         Some(retention) => Ok(retention),
@@ -163,7 +165,6 @@ fn require_seen_rules(console: &Console, form: &Fields) -> anyhow::Result<()> {
     let saved = saved_rules(&settings, &console.folder).unwrap_or_default();
     form.require_seen_values(settings.revision(Section::Retention), "the rules", &saved)
 }
-
 
 /// Saves `change`, unless the form has started from other rules than those in force.
 async fn save(
@@ -220,7 +221,13 @@ fn parse_days(text: &str) -> anyhow::Result<Option<u32>> {
 }
 
 impl RulesPage {
-    fn new(console: &Console, user: &User, mut rows: Vec<RuleInput>, replica_days: String, base: u64) -> Self {
+    fn new(
+        console: &Console,
+        user: &User,
+        mut rows: Vec<RuleInput>,
+        replica_days: String,
+        base: u64,
+    ) -> Self {
         // The empty row lets the user add a rule.
         rows.push(RuleInput::default());
         let state = schedule::ScheduleState::read(&console.folder);

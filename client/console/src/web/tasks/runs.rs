@@ -126,7 +126,6 @@ pub(super) async fn run_now(
         .await
 }
 
-
 /// Switches the schedule on or off. Switching it off is never stale, because that only keeps things.
 pub(super) async fn switch(
     State(console): Shared,
@@ -287,7 +286,6 @@ async fn mirror_settings(console: &Console) -> anyhow::Result<()> {
     };
     update_stored_state(console, |state| state.schedule = Some(schedule))
 }
-
 
 fn require_same_rules(rules: &Rules, digest: &str) -> anyhow::Result<()> {
     ensure!(

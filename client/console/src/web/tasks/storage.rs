@@ -4,6 +4,7 @@ use std::borrow::Borrow;
 use std::time::Duration;
 
 use askama::Template;
+use bytesize::ByteSize;
 use candor_client::Client;
 use candor_client::operator::messages::{ArchiveStatus, StorageStatus};
 use candor_ledger::time::Micros;
@@ -62,18 +63,7 @@ fn format_thousands(number: impl Borrow<u64>) -> String {
 
 /// Formats a size with a decimal unit.
 fn size(bytes: impl Borrow<u64>) -> String {
-    let bytes = *bytes.borrow();
-    let units = [(12, "TB"), (9, "GB"), (6, "MB"), (3, "kB")];
-    match units
-        .into_iter()
-        .find(|(exponent, _)| bytes >= 10_u64.pow(*exponent))
-    {
-        Some((exponent, unit)) => {
-            let tenths = bytes / 10_u64.pow(exponent - 1);
-            format!("{}.{} {unit}", tenths / 10, tenths % 10)
-        }
-        None => format!("{bytes} B"),
-    }
+    ByteSize(*bytes.borrow()).display().si().to_string()
 }
 
 /// Formats the time of the last archived entry.

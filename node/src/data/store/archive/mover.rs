@@ -357,7 +357,7 @@ impl<D: Disk> Mover<D> {
         drop(no_marker_or_repair);
 
         let (index, _) = archived.read_index(disk, first)?;
-        archived.indexes.lock().insert(&first, Arc::new(index), 1);
+        archived.indexes.lock().insert(first, Arc::new(index), 1);
 
         if files.compressed.holds(first) {
             disk.remove_file(&names::compressed(first))?;

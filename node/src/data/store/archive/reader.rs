@@ -244,10 +244,7 @@ impl<D: Disk> LedgerFiles<D> {
                 .map(|entry| entry.len() + ENTRY_OVERHEAD)
                 .sum();
             let mut cache = remote.blocks.lock();
-            cache.insert(&block.entries.start, Arc::new(entries), weight);
-
-            // Counts as a read, so that the next blocks cannot evict this one before its reader comes.
-            cache.get(&block.entries.start);
+            cache.insert(block.entries.start, Arc::new(entries), weight);
         }
         Ok(Loaded::Block)
     }

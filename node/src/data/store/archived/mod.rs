@@ -213,7 +213,7 @@ impl ArchiveTier {
 
         let (index, _) = self.read_index(disk, first)?;
         let index = Arc::new(index);
-        self.indexes.lock().insert(&first, Arc::clone(&index), 1);
+        self.indexes.lock().insert(first, Arc::clone(&index), 1);
         Ok(index)
     }
 
