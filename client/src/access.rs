@@ -28,9 +28,8 @@ type AccessClient = AccessServiceClient<UnaryChannel>;
 type TokenClient = TokenServiceClient<UnaryChannel>;
 
 /// Returns the hash by which the nodes know a token. The token's ID is the start of it, in hex.
-#[doc(hidden)]
 #[must_use]
-pub fn token_hash(token: &str) -> [u8; 32] {
+pub(crate) fn token_hash(token: &str) -> [u8; 32] {
     sha3_256_parts(&[b"candor.token.v1\n", token.as_bytes()])
 }
 
@@ -116,8 +115,7 @@ impl Client {
     }
 
     /// Like [`Client::caller`], without the `Option`.
-    #[doc(hidden)]
-    pub async fn whoami(&self) -> Result<Caller, Error> {
+    pub(crate) async fn whoami(&self) -> Result<Caller, Error> {
         self.caller_as(None).await
     }
 
@@ -125,9 +123,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::caller`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn caller_as(&self, token: Option<&str>) -> Result<Caller, Error> {
+    pub(crate) async fn caller_as(&self, token: Option<&str>) -> Result<Caller, Error> {
         let token = token.map(bearer).transpose()?;
         let send = |channel: NodeChannel, _| {
             let mut request = channel.request(wire::GetCallerRequest {});
@@ -154,9 +151,8 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Config`] for a token of another tenant. See [`Client::caller`] for the rest.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn adopt_token(&self, token: &str) -> Result<bool, Error> {
+    pub(crate) async fn adopt_token(&self, token: &str) -> Result<bool, Error> {
         self.inner.endpoints.adopt_token(token, self.tenant()).await
     }
 

@@ -9,10 +9,9 @@ use candor_ledger::ids::{RequestId, Seq, TreeSize};
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
-use candor_proto::audit_v1 as wire;
 use candor_proto::audit_v1::get_receipt_request::Entry as EntrySelector;
-use candor_proto::header;
-use candor_proto::{ErrorCode, timestamp};
+use candor_proto::internal::UNSEALED;
+use candor_proto::{ErrorCode, audit_v1 as wire, timestamp};
 use tonic::metadata::MetadataValue;
 
 use crate::client::Client;
@@ -235,9 +234,8 @@ impl Client {
     }
 
     /// Like [`Client::subject`], but takes a turn's ID as it is.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn literal_subject(&self, text: &str) -> Result<Subject, Error> {
+    pub(crate) async fn literal_subject(&self, text: &str) -> Result<Subject, Error> {
         let text = text.trim();
         if let Some(digits) = hex_digits(text) {
             return match Fingerprint::parse(&digits) {
@@ -440,8 +438,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
-    #[doc(hidden)]
-    pub async fn existing_checkpoint(&self) -> Result<Arc<VerifiedCheckpoint>, Error> {
+    pub(crate) async fn existing_checkpoint(&self) -> Result<Arc<VerifiedCheckpoint>, Error> {
         self.checkpoint(Some(Micros(0))).await
     }
 
@@ -566,7 +563,7 @@ impl Client {
             if !reader.wants_seal {
                 request
                     .metadata_mut()
-                    .insert(header::UNSEALED, MetadataValue::from_static("1"));
+                    .insert(UNSEALED, MetadataValue::from_static("1"));
             }
             async move { channel.audit().list_lifecycle(request).await }
         };

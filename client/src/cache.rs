@@ -232,8 +232,10 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::fingerprint`].
-    #[doc(hidden)]
-    pub fn fingerprints(&self, fields: &impl Fields) -> Result<Vec<Fingerprint>, FieldError> {
+    pub(crate) fn fingerprints(
+        &self,
+        fields: &impl Fields,
+    ) -> Result<Vec<Fingerprint>, FieldError> {
         let fields = fields.to_fingerprint_fields()?;
         let Some(ring) = self.key_ring() else {
             return Ok(vec![fields.fingerprint()]);

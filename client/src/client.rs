@@ -117,8 +117,7 @@ impl Client {
     }
 
     /// Returns the directory's ledger, if this client has opened one.
-    #[doc(hidden)]
-    pub fn local_ledger(&self) -> Option<&LocalLedger> {
+    pub(crate) fn local_ledger(&self) -> Option<&LocalLedger> {
         self.inner.endpoints.local_ledger()
     }
 
@@ -136,10 +135,9 @@ impl Client {
 
     /// Like [`Self::from_config`]. If the file is in a ledger's directory, the client keeps that
     /// served, by the `candor` beside this program or on the `PATH`.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn from_config_served(path: &Path) -> Result<Self, Error> {
-        if !crate::LedgerDirectory::exists_beside(path) {
+    pub(crate) async fn from_config_served(path: &Path) -> Result<Self, Error> {
+        if !crate::local::directory::LedgerDirectory::exists_beside(path) {
             return Self::from_config(path);
         }
 
@@ -182,15 +180,13 @@ impl Client {
     }
 
     /// Returns whether the records of cached calls keep their persons' IDs.
-    #[doc(hidden)]
-    pub fn keeps_person_ids(&self) -> bool {
+    pub(crate) fn keeps_person_ids(&self) -> bool {
         self.privacy.keeps_person_ids()
     }
 
     /// Returns a warning if, at this client's last change, a directory's backup lacked an erasure, a
     /// legal hold or a revocation.
-    #[doc(hidden)]
-    pub fn backup_warning(&self) -> Option<&'static str> {
+    pub(crate) fn backup_warning(&self) -> Option<&'static str> {
         let is_behind = self.inner.is_backup_behind.load(Ordering::Relaxed);
         is_behind.then_some(BACKUP_BEHIND)
     }

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use candor_ledger::contents::packing::{Dependencies, KEY_ROLE};
 use candor_ledger::contents::{Contents, DisclosedRecord};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::evidence::{EVIDENCE_LEN_MAX, EvidenceFile};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::packing::{Dependencies, KEY_ROLE};
+use candor_ledger::internal::{ContentsExt as _, FieldErrorExt as _};
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::credentials;
@@ -112,9 +113,11 @@ impl Client {
     }
 
     /// Like [`Client::literal_subject`], once gateways have recorded the calls that it may be about.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn subject_after_flush(&self, text: &str) -> Result<(Subject, Vec<Gap>), Error> {
+    pub(crate) async fn subject_after_flush(
+        &self,
+        text: &str,
+    ) -> Result<(Subject, Vec<Gap>), Error> {
         let mut gaps = Vec::new();
         if matches!(
             Subject::parse(text.trim()),
@@ -126,9 +129,8 @@ impl Client {
     }
 
     /// Returns the evidence of one lifecycle.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn prove_trail(
+    pub(crate) async fn prove_trail(
         &self,
         trail: AuditTrail,
         with_contents: bool,
@@ -173,9 +175,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::read_content`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn export_contents(
+    pub(crate) async fn export_contents(
         &self,
         trail: &AuditTrail,
         shown: &BTreeSet<Seq>,

@@ -78,8 +78,7 @@ impl Follower {
 
     /// Notes that a person looks at the derived data. For a while, each round then makes the cluster
     /// seal its newest entries. Returns whether the rounds before did so too.
-    #[doc(hidden)]
-    pub fn keep_fresh(&self) -> bool {
+    pub(crate) fn keep_fresh(&self) -> bool {
         let was_watched = self.is_watched();
         *locked(&self.last_look) = Some(Instant::now());
         was_watched

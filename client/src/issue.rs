@@ -2,7 +2,7 @@
 
 use candor_ledger::anchoring::OutsideProofs;
 use candor_ledger::ids::{RequestId, Seq};
-use candor_ledger::issued::digest_in;
+use candor_ledger::internal::issued::digest_in;
 use candor_macros::compiled_once;
 use candor_proto::record_v1 as wire;
 use candor_report::Bundle;
@@ -20,9 +20,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::anchor_evidence`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn issue_report(
+    pub(crate) async fn issue_report(
         &self,
         bundle: &mut Bundle,
         anchors: Option<&AnchorOptions>,

@@ -87,8 +87,7 @@ mod environment;
 mod erase;
 mod error;
 mod export;
-#[doc(hidden)]
-pub mod find;
+mod find;
 mod follower;
 mod hold;
 mod import;
@@ -101,8 +100,7 @@ mod join;
 mod local;
 mod notices;
 pub mod operator;
-#[doc(hidden)]
-pub mod owner;
+mod owner;
 mod point_in_time;
 mod proof;
 mod range;
@@ -120,19 +118,9 @@ mod verify;
 pub use access::Caller;
 pub use anchor::{AnchorOptions, Anchors, StoredHead, StoredTimestamp};
 pub use audit::AttestSigner;
-#[doc(hidden)]
-pub use cache::compute::{Begun, Computation};
-#[doc(hidden)]
-pub use cache::export::{outputs_in_cache, unproved_outputs};
-#[doc(hidden)]
-pub use cache::flight::{Flight, Flights};
 pub use cache::models::Retirement;
-#[doc(hidden)]
-pub use cache::models::{GATEWAY_REASON, generation};
 pub use cache::recipients::{Delivery, DeliveryKind, PersonIds};
 pub use cache::revocation::Revocations;
-#[doc(hidden)]
-pub use candor_ledger::contents::piece::PACKED_SIZE_MAX;
 pub use client::{ATTEMPT_TIMEOUT, Client, ClientBuilder, MAX_AGE, TIMEOUT};
 pub use config::given::tls_from_environment;
 pub use config::{
@@ -144,51 +132,22 @@ pub use erase::ErasureTarget;
 pub use erase::outcome::{
     ErasedValue, Erasure, ErasurePreview, ErasureStatus, Remaining, RemainingReason,
 };
-#[doc(hidden)]
-pub use erase::values::ValueToErase;
 pub use erase::waiting::{ErasureGuard, WaitingRecord};
-#[doc(hidden)]
-pub use error::list_cases;
 pub use error::{Error, Fault};
-#[doc(hidden)]
-pub use export::ExportedContents;
 pub use follower::{Diverged, Follower, Poller};
 pub use hold::{HoldChange, WaitingErasure};
-#[doc(hidden)]
-pub use import::{ExportSurvey, Repetition, UnmatchedOutcomes};
 pub use import::{ImportCheck, ImportedFile, RowChange, RowConflict};
 pub use index::{IndexOptions, IndexQuery};
-#[doc(hidden)]
-pub use index::{IndexProofs, wire as index_wire};
 pub use local::LocalLedger;
-#[doc(hidden)]
-pub use local::directory::{DirectoryLock, LedgerDirectory, LockFile};
 pub use operator::Operator;
 pub use proof::checkpoint::{AsOf, VerifiedCheckpoint};
 pub use proof::misbehaviour::{ContradictingEntry, Misbehaviour};
 pub use proof::unproven::Unproven;
 pub use range::{RangeBoundary, RangeItem, RangeReader};
 pub use record::PreparedRecords;
-#[doc(hidden)]
-pub use record::barrier::Retries;
 pub use record::deduplicate::Deduplicator;
-#[doc(hidden)]
-pub use record::flush::FlushProgress;
-#[doc(hidden)]
-pub use record::order::BatchSequence;
-#[doc(hidden)]
-pub use record::packed::{
-    packer::Packer,
-    reader::{ContentReader, StoredContent},
-};
 pub use record::person::Gap;
-#[doc(hidden)]
-pub use record::repeats::Precedent;
 pub use record::search::{NextPage, SEARCHED_KINDS, SearchPage};
-#[doc(hidden)]
-pub use record::stored_form::StoredForm;
-#[doc(hidden)]
-pub use record::turn::LinkSecret;
 pub use request::compute::{ComputeOptions, Recording};
 pub use request::fields::{
     Fields, FieldsWithParameters, FingerprintFields, ResultOnlyFields, SemanticFields,
@@ -199,12 +158,8 @@ pub use request::item::SetItem;
 pub use request::key_ring::{KeyError, KeyRing};
 pub use request::options::{ChangeOptions, GetOptions, Metadata, Moment, SetOptions, WaitFor};
 pub use request::parameters::{ParameterValue, Parameters};
-#[doc(hidden)]
-pub use request::parsed::{GivenRecord, ParsedRecord};
 pub use request::privacy::{OpenError, TenantKey, TenantKeyError};
 pub use request::record::{NewContent, NewRecord, Search};
-#[doc(hidden)]
-pub use request::{confirm, forms};
 pub use response::answer::{Answer, AnswerSource, Cacheable, ComputeError};
 pub use response::output::{CacheMiss, FromOutput, Lookup, Provenance, Verified};
 #[cfg(feature = "page")]
@@ -218,8 +173,6 @@ pub use retract::preview::{RetractionPreview, RetractionTarget};
 pub use scope::candidate::{Candidate, CandidateReason, CandidateReview};
 pub use scope::id::{CaseLink, CaseMember, CaseSet};
 pub use source::Source;
-#[doc(hidden)]
-pub use transport::call::LastFailure;
 pub use transport::penalty::EndpointPenalty;
 
 /// The policy that decides which fields of a record are permanent.

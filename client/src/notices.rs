@@ -4,8 +4,9 @@
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::access_v1::GetCallerRequest;
-use candor_proto::backup_state::{BackupState, read_text};
 use candor_proto::header;
+use candor_proto::internal::backup_state::{BackupState, read_text};
+use candor_proto::internal::{CLOCK_DOUBT, SILENT_NODES};
 use tonic::Response;
 use tonic::metadata::MetadataMap;
 
@@ -35,14 +36,14 @@ impl Notices {
     }
 
     fn read(headers: &MetadataMap) -> Self {
-        let silent = headers.get(header::SILENT_NODES);
+        let silent = headers.get(SILENT_NODES);
         let silent = silent.and_then(|value| value.to_str().ok());
         let silent = silent.unwrap_or_default().split(',');
         let created = headers.get(header::BACKUP_CREATED);
         let seconds = created.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
         Self {
             backup_created: seconds.map(|seconds| Micros(seconds.saturating_mul(1_000_000))),
-            clock_doubt: read_text(headers, header::CLOCK_DOUBT),
+            clock_doubt: read_text(headers, CLOCK_DOUBT),
             silent_nodes: silent.filter_map(|node| node.parse().ok()).collect(),
             backup: BackupState::read(headers),
         }

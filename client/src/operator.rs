@@ -23,13 +23,11 @@ use crate::transport::trust::follow;
 mod alarms;
 mod keys;
 mod policy;
-mod removals;
+pub(crate) mod removals;
 
 pub use alarms::{Alarm, NodeStatus};
 pub use candor_proto::AlarmCode;
 pub use policy::PolicyUpdate;
-#[doc(hidden)]
-pub use removals::RemovalProgress;
 
 /// The protobuf messages of `candor.cluster.v1`.
 pub use candor_proto::cluster_v1 as messages;

@@ -12,7 +12,8 @@ use candor_ledger::rules::roles::{NOW, Role};
 
 use crate::config::given::token_variable;
 use crate::config::variable;
-use crate::{CONFIG_VARIABLE, Client, ConfigError, Connection, Error, LedgerDirectory};
+use crate::local::directory::LedgerDirectory;
+use crate::{CONFIG_VARIABLE, Client, ConfigError, Connection, Error};
 
 /// The directory that commands use if nothing else is configured.
 pub const DEFAULT_DIRECTORY: &str = "ledger";

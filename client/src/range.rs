@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use candor_ledger::entry::Entry;
-use candor_ledger::expiry::Stub;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::FieldErrorExt as _;
+use candor_ledger::internal::expiry::Stub;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hash, verify_consistency};
 use candor_macros::compiled_once;
-use candor_proto::audit_v1 as wire;
 use candor_proto::audit_v1::get_receipt_request::Entry as EntrySelector;
 use candor_proto::audit_v1::range_item::Item;
-use candor_proto::header;
+use candor_proto::{audit_v1 as wire, header};
 use tonic::metadata::MetadataValue;
 
 use crate::client::Client;
@@ -205,8 +205,7 @@ impl RangeReader<'_> {
 
     /// Returns the stub that the node sent for a hidden position of the last page. Only a reader of
     /// all tenants gets stubs, and only their leaves are proved.
-    #[doc(hidden)]
-    pub fn stub(&self, seq: Seq) -> Option<&Stub> {
+    pub(crate) fn stub(&self, seq: Seq) -> Option<&Stub> {
         self.stubs.get(&seq)
     }
 

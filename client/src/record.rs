@@ -6,11 +6,10 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use candor_ledger::canonical::Object;
-use candor_ledger::contents::cipher;
-use candor_ledger::entry::RECORD_LEN_MAX;
 use candor_ledger::entry::tenant::{COMMITMENT_FIELD, KEY_FIELD, PERSONS_FIELD};
-use candor_ledger::entry::{Body, Content, Entry};
+use candor_ledger::entry::{Body, Content, Entry, RECORD_LEN_MAX};
 use candor_ledger::fingerprint::FieldError;
+use candor_ledger::internal::{FieldErrorExt as _, cipher};
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_records::packing::Form;
@@ -140,8 +139,7 @@ impl PreparedRecords {
 
     /// Makes the records follow the earlier batches of a sequence, which may still be in flight.
     /// They can then be added only once.
-    #[doc(hidden)]
-    pub fn append_to(&mut self, sequence: &mut BatchSequence) {
+    pub(crate) fn append_to(&mut self, sequence: &mut BatchSequence) {
         self.sequenced = Some(sequence.next_batch());
     }
 
@@ -192,9 +190,8 @@ impl Client {
     }
 
     /// Like [`Client::add_records`], for records that have passed the intake.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn add_parsed(
+    pub(crate) async fn add_parsed(
         &self,
         mut records: Vec<ParsedRecord>,
         options: ChangeOptions,
@@ -209,8 +206,7 @@ impl Client {
     }
 
     /// Completes a record's intake under this client's policy.
-    #[doc(hidden)]
-    pub fn parse_record(&self, record: &NewRecord) -> ParsedRecord {
+    pub(crate) fn parse_record(&self, record: &NewRecord) -> ParsedRecord {
         ParsedRecord::from_public(record, &self.privacy)
     }
 
@@ -230,8 +226,7 @@ impl Client {
     }
 
     /// Like [`Client::prepare_records`], for records with their [forms](Client::stored_form).
-    #[doc(hidden)]
-    pub fn prepare_stored(
+    pub(crate) fn prepare_stored(
         &self,
         records: impl Iterator<Item = (NewRecord, StoredForm)>,
     ) -> PreparedRecords {
@@ -439,8 +434,7 @@ impl Client {
     }
 
     /// Like [`Client::ledger_fields`], for a record that has passed the intake.
-    #[doc(hidden)]
-    pub fn parsed_ledger_fields(&self, parsed: &ParsedRecord) -> Object {
+    pub(crate) fn parsed_ledger_fields(&self, parsed: &ParsedRecord) -> Object {
         self.concealed_form(&parsed.record).fields().clone()
     }
 

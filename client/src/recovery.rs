@@ -1,8 +1,8 @@
 //! The recoveries of a ledger, for programs that name them or have read past one.
 
 use candor_ledger::ids::TreeSize;
+use candor_ledger::internal::recovery::{Recoveries, Recovery, former_ends};
 use candor_ledger::policy::Policy;
-use candor_ledger::recovery::{Recoveries, Recovery, former_ends};
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 
@@ -12,9 +12,8 @@ use crate::proof::checkpoint::VerifiedCheckpoint;
 
 impl Client {
     /// Returns the recoveries that a checkpoint covers, oldest first.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn recoveries(
+    pub(crate) async fn recoveries(
         &self,
         checkpoint: &VerifiedCheckpoint,
     ) -> Result<Vec<Recovery>, Error> {
@@ -33,9 +32,8 @@ impl Client {
     ///
     /// Only a recovery that the owner of the trust policy has accepted counts. Any other difference
     /// from the ledger is a rewrite.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn recovered_from(
+    pub(crate) async fn recovered_from(
         &self,
         passed: TreeSize,
         until: Micros,

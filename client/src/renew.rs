@@ -13,6 +13,7 @@ use candor_ledger::fingerprint::FieldError;
 use candor_ledger::head::Head;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::IndexEvidence;
+use candor_ledger::internal::IndexEvidenceExt as _;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{NodeHash, verify_consistency};
@@ -346,8 +347,7 @@ const EVIDENCE_ENDPOINT: &str = "the evidence";
 
 impl Error {
     /// Returns the failed check, if a renewal found that the ledger contradicts the evidence.
-    #[doc(hidden)]
-    pub fn evidence_problem(&self) -> Option<&Unproven> {
+    pub(crate) fn evidence_problem(&self) -> Option<&Unproven> {
         match self {
             Self::Unproven { endpoint, problem } if endpoint == EVIDENCE_ENDPOINT => Some(problem),
             _ => None,

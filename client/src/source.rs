@@ -10,9 +10,8 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
-use candor_proto::ErrorCode;
-use candor_proto::backup_state::BackupState;
-use candor_proto::{audit_v1 as wire, record_v1};
+use candor_proto::internal::backup_state::BackupState;
+use candor_proto::{ErrorCode, audit_v1 as wire, record_v1};
 use candor_runtime::Backoff;
 use tonic::{Response, Status};
 
@@ -100,9 +99,8 @@ impl Source {
     ///
     /// # Errors
     /// See [`Source::newest_note`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn existing_note(&self) -> Result<Bytes, Error> {
+    pub(crate) async fn existing_note(&self) -> Result<Bytes, Error> {
         self.note(0, Some(0)).await
     }
 
@@ -120,9 +118,8 @@ impl Source {
     }
 
     /// Returns the receipts of all changes of members and keys, oldest first.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn changes(&self) -> Result<Vec<Receipt>, Error> {
+    pub(crate) async fn changes(&self) -> Result<Vec<Receipt>, Error> {
         self.call(|channel| async move {
             let changes = membership::fetch(&channel, 0).await;
             changes

@@ -11,10 +11,11 @@ use candor_client::Fields as _;
 use candor_ledger::canonical::{self, Object, Value};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Entry, Subject};
-use candor_ledger::expiry::{
+use candor_ledger::ids::{RequestId, Seq};
+use candor_ledger::internal::ValueExt as _;
+use candor_ledger::internal::expiry::{
     CACHED, Count, Declared, Expiring, ExpiryRecord, Positions, Totals, UNJUDGED, to_request,
 };
-use candor_ledger::ids::{RequestId, Seq};
 use candor_ledger::rules::{AddRecord, settings};
 use candor_ledger::time::Micros;
 use candor_node::api::principal::Right;

@@ -10,8 +10,8 @@ use candor_verify::canonical::Value;
 use candor_verify::entry::{Body, Entry, Subject};
 use candor_verify::ids::{RequestId, Seq};
 
-use crate::contents::is_export;
 use crate::rules::{AddRecord, Operation};
+use candor_verify::internal::{ValueExt as _, is_export};
 
 /// The most records that one request names.
 pub const RECORDS_MAX: usize = 1_000;
@@ -27,6 +27,7 @@ const POSITIONS_FIELD: &str = "candor_read";
 
 const VIEW_SUFFIX: &str = "e4904701";
 
+/// Returns the subject of every batch read.
 pub fn subject() -> Subject {
     Subject::Decision(DECISION.to_owned())
 }
@@ -38,6 +39,7 @@ pub fn view_request_id(id: RequestId) -> RequestId {
     RequestId::parse(&text).expect("invariant: only random digits have changed")
 }
 
+/// Returns whether a request ID is that of a view.
 pub fn is_view(request_id: &str) -> bool {
     request_id.ends_with(VIEW_SUFFIX)
 }
@@ -68,6 +70,7 @@ pub fn operation(records: &BTreeSet<Seq>, cases: usize) -> Operation {
     }))
 }
 
+/// Returns whether the operation records a batch read.
 pub fn is_operation(operation: &Operation) -> bool {
     matches!(operation, Operation::AddRecord(add) if add.kind == KIND && add.record.get(POSITIONS_FIELD).is_some())
 }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use candor_verify::canonical::Object;
 use candor_verify::entry::{Body, Entry, Subject};
-use candor_verify::text::parse_hex;
+use candor_verify::internal::parse_hex;
 
 use crate::rules::{AddRecord, Operation};
 
+/// The kind of a report's record.
 pub const KIND: &str = "candor.report";
 
 const DECISION: &str = "candor.reports";
@@ -24,6 +25,7 @@ pub fn operation(digest: &[u8; 32]) -> Operation {
     }))
 }
 
+/// Returns whether the operation records a report.
 pub fn is_operation(operation: &Operation) -> bool {
     matches!(operation, Operation::AddRecord(add) if add.kind == KIND && add.record.get(DIGEST_FIELD).is_some())
 }

@@ -37,23 +37,19 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
-#[doc(hidden)]
-pub mod batch_read;
+mod batch_read;
 pub mod codec;
-#[doc(hidden)]
-pub mod expiry;
+mod expiry;
 mod fast;
 pub mod index;
 #[doc(hidden)]
-pub mod issued;
-#[doc(hidden)]
-pub mod owned;
-#[doc(hidden)]
-pub mod recovery;
+pub mod internal;
+mod issued;
+mod owned;
+mod recovery;
 pub mod replay;
 pub mod rules;
-#[doc(hidden)]
-pub mod search_names;
+mod search_names;
 #[cfg(feature = "sign")]
 pub mod signing;
 pub mod tile;

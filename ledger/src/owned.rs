@@ -3,7 +3,7 @@
 //! `candor_records::inventory` lists a whole case with these. Nodes use them entry by entry.
 
 use candor_verify::entry::{Body, Entry, Subject};
-use candor_verify::fingerprint::name_problem;
+use candor_verify::internal::name_problem;
 
 /// Returns the digests of a record's contents, or that of a write's output.
 pub fn stored_values(entry: &Entry) -> Vec<[u8; 32]> {

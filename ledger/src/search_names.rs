@@ -8,8 +8,8 @@ use std::ops::RangeInclusive;
 use candor_verify::canonical::{Object, Value};
 use candor_verify::digest::sha256_parts;
 use candor_verify::entry::{Body, Entry};
-use candor_verify::fingerprint::name_problem;
 use candor_verify::ids::Seq;
+use candor_verify::internal::name_problem;
 use candor_verify::time::Micros;
 
 use crate::batch_read;
@@ -45,6 +45,7 @@ const UNKNOWN_TIME: &str = "time unknown";
 /// Reads are listed by blocks of so many positions.
 const READ_BLOCK_LEN: u64 = 4_096;
 
+/// Returns the names under which a search finds the entry.
 pub fn of(entry: &Entry) -> Vec<String> {
     let mut names = match (&entry.body, occurred(entry)) {
         (Body::RecordAdd(_) | Body::Write(_), Some(time)) => SPAN_HOURS

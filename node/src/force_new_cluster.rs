@@ -147,7 +147,6 @@ impl<E: Env> Survivor<E> {
     }
 
     /// Closes the directory, and returns the highest ID that a node of its ledger has had.
-    #[doc(hidden)]
     pub async fn into_node_max(self) -> NodeId {
         self.wal.close().await;
         self.log.node_max

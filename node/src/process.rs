@@ -211,7 +211,6 @@ pub fn run(config_file: &Path, exit_with_stdin: bool) -> Result<(), ProcessError
 }
 
 /// Runs a node until `stop` resolves, in a process that handles its own signals and logging.
-#[doc(hidden)]
 pub async fn run_until(
     settings: Settings,
     stop: impl Future<Output = ()> + Send,
@@ -220,7 +219,6 @@ pub async fn run_until(
 }
 
 /// Like [`run_until`]. With a gate, the node writes only while that is open.
-#[doc(hidden)]
 pub async fn run_behind(
     gate: Option<WriteGate>,
     settings: Settings,

@@ -34,44 +34,8 @@ pub const AFTER: &str = "candor-after-bin";
 /// entry as its `entry`. Without it, the item is the leaf hash.
 pub const STUBS: &str = "candor-stubs";
 
-/// Request header of `ListLifecycle`: the caller needs no checkpoint for the newest entries, so none
-/// is signed for it.
-#[doc(hidden)]
-pub const UNSEALED: &str = "candor-unsealed";
-
-/// Response header of a ledger's directory, with any value: its backup lacks an erasure, a legal hold
-/// or a revocation, although the node has waited for it.
-#[doc(hidden)]
-pub const BACKUP_BEHIND: &str = "candor-backup-behind";
-
-/// Response header of a peer's `Clock`: the index of the last log entry that it has applied.
-#[doc(hidden)]
-pub const APPLIED_INDEX: &str = "candor-applied-index";
-
-/// Response header of `GetCaller`, in UTF-8: why nothing may be destroyed on a schedule now.
-#[doc(hidden)]
-pub const CLOCK_DOUBT: &str = "candor-clock-doubt-bin";
-
 /// In the response of `GetCaller`: the time of the last backup that was reported, in Unix seconds.
 pub const BACKUP_CREATED: &str = "candor-backup-created";
-
-/// Response header of `GetCaller`: the IDs of the members that do not respond, separated by commas.
-#[doc(hidden)]
-pub const SILENT_NODES: &str = "candor-silent-nodes";
-
-/// Request header of `ReportBackup`, and response header of `GetCaller`: the number of entries that
-/// the backup holds.
-#[doc(hidden)]
-pub const BACKED_UP: &str = "candor-backed-up";
-
-/// Beside [`BACKED_UP`], with any value: the backup copies new entries within seconds.
-#[doc(hidden)]
-pub const BACKUP_CONTINUOUS: &str = "candor-backup-continuous";
-
-/// Request header of `ReportBackup`, and response header of `GetCaller`, in UTF-8: which other branch
-/// of the backup continues the ledger too. It is empty if none does, and absent if that is unknown.
-#[doc(hidden)]
-pub const SECOND_WRITER: &str = "candor-second-writer-bin";
 
 /// Encodes the value of [`KNOWN_WRITES`].
 pub fn known_writes(seqs: impl Iterator<Item = u64>) -> Vec<u8> {

@@ -29,8 +29,6 @@
 #![warn(missing_docs)]
 
 mod alarm;
-#[doc(hidden)]
-pub mod backup_state;
 #[cfg(feature = "tls")]
 pub mod coalesce;
 mod code;
@@ -47,6 +45,8 @@ mod code;
 )]
 mod generated;
 pub mod header;
+#[doc(hidden)]
+pub mod internal;
 #[cfg(feature = "tls")]
 pub mod tls;
 pub mod unary;
@@ -68,16 +68,6 @@ pub use generated::candor::record::v1 as record_v1;
 
 /// Encoded `google.protobuf.FileDescriptorSet` of all packages and their imports, for reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/descriptor.bin");
-
-/// The bytes whose SHA3-256 is the fingerprint of a read barrier: a get that a client sends only to
-/// learn the ledger's current position. Nodes exempt it from storage quotas.
-#[doc(hidden)]
-pub const READ_BARRIER: &[u8] = b"candor.catch-up";
-
-/// The streams that a server resets for a client's protocol errors before it closes the connection.
-/// This is hyper's default, which tonic turns off (RUSTSEC-2024-0003).
-#[doc(hidden)]
-pub const STREAM_RESETS_MAX: usize = 1_024;
 
 /// Converts microseconds since the Unix epoch to a protobuf timestamp.
 ///

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::export::check::Bound;
+use candor_ledger::internal::ReportExt as _;
 use candor_ledger::signature::Algorithm;
 use candor_ledger::verify::{Fault, Finding, Report};
 use candor_report::contents::ContentCounts;

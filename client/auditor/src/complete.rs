@@ -8,6 +8,7 @@ use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::index::{ExpectedIndex, IndexEvidence, IndexReport, verify_index_evidence};
+use candor_ledger::internal::ReplayExt as _;
 use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_ledger::replay::Replay;

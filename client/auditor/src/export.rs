@@ -1,8 +1,7 @@
 //! `candor-audit export`.
 
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 use candor_ledger::anchoring::{OutsideProofs, OutsideReport};
 use candor_ledger::digest::sha3_256;
@@ -12,22 +11,19 @@ use candor_ledger::export::{
     CHECKPOINT_FILE, DIGESTED_FILES, ENTRIES_FILE, EXPORT_FILE, EXPORT_LEN_MAX, Export,
     GENESIS_FILE, MEMBERS_FILE, OUTSIDE_FILE,
 };
+use candor_ledger::internal::recovery::Recoveries;
 use candor_ledger::note::NOTE_LEN_MAX;
 use candor_ledger::policy::POLICY_LEN_MAX;
 use candor_ledger::receipt::{RECEIPT_LEN_MAX, Receipt};
-use candor_ledger::recovery::Recoveries;
 use candor_ledger::text::{self, TextError};
 use candor_ledger::verify::{Fault, Finding, Outcome, Verdict};
 
-use crate::CommandResult;
 use crate::args::{ExportArgs, Output, Requirement, find_undated};
 use crate::directory::{LineReader, LineStatus};
 use crate::progress::Progress;
 use crate::read::{self, ReadError};
-use crate::report;
-use crate::saved_heads;
-use crate::summary;
 use crate::trust::TrustSummary;
+use crate::{CommandResult, report, saved_heads, summary};
 
 /// Large enough for 2,000 receipts.
 const MEMBERS_LEN_MAX: usize = 64 << 20;

@@ -8,8 +8,8 @@ use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::index::{ExpectedIndex, ExpectedPerson, Name};
+use candor_ledger::internal::{TaggedDigestExt as _, quoted};
 use candor_ledger::time::Micros;
-use candor_ledger::verify::quoted;
 use candor_records::{lookup, names};
 use candor_report::summary::StatedQuestion;
 

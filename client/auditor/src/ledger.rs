@@ -9,6 +9,7 @@ use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::entry::Params;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::ReplayExt as _;
 use candor_ledger::note::NOTE_LEN_MAX;
 use candor_ledger::policy::Policy;
 use candor_ledger::replay::{LedgerReport, Mode, ReadEntry, Replay};

@@ -45,7 +45,6 @@ mod verify;
 mod watch;
 
 pub use args::{EXIT_STATUS, Output};
-#[doc(hidden)]
 pub use candor_report::{
     EvidenceSet, VerifiedEvidence, coverage_json, expired_json, later_change_warning,
     summary::StatedQuestion,
@@ -53,22 +52,18 @@ pub use candor_report::{
 pub use command::{Command, WholeLedgerCommand};
 use read::ReadError;
 #[cfg(feature = "watch")]
-#[doc(hidden)]
 pub use watch::disk_rules::DiskRules;
 // For its fuzz target.
 #[cfg(feature = "watch")]
-#[doc(hidden)]
 pub use watch::witness::parse_request as parse_witness_request;
 
 /// The "could not check" exit status, used when a file is unreadable or malformed.
 pub const COULD_NOT_CHECK: u8 = 3;
 
 /// Starts the body of a watcher's 503 if its policy rejects the ledger. Released anchors match it.
-#[doc(hidden)]
 pub const WITNESS_REFUSED_PREFIX: &str = "refused: ";
 
 /// Starts the body of a watcher's 503 if it cannot read the ledger. Released anchors match it.
-#[doc(hidden)]
 pub const WITNESS_STUCK_PREFIX: &str = "stuck: ";
 
 /// Runs a check, prints its report, and returns the exit status that the help text lists.

@@ -18,7 +18,7 @@ pub(crate) fn confirm(
     evidence: &Evidence,
     args: &IndexArgs,
 ) -> Result<Confirmation, ReadError> {
-    use candor_client::confirm::{RequestMatch, match_request};
+    use candor_client::internal::confirm::{RequestMatch, match_request};
     use candor_ledger::entry::Entry;
     use candor_ledger::evidence::EVIDENCE_LEN_MAX;
     use candor_ledger::verify::Fault;

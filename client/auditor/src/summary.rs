@@ -1,10 +1,11 @@
 //! Prints a verdict: its summary, or with `--verbose` all its details.
 
 use candor_ledger::anchoring::OutsideReport;
-use candor_ledger::expiry::Expiry;
 use candor_ledger::export::check::{Bound, ExportReport};
+use candor_ledger::internal::expiry::Expiry;
+use candor_ledger::internal::quoted;
 use candor_ledger::replay::LedgerReport;
-use candor_ledger::verify::{Finding, Outcome, quoted};
+use candor_ledger::verify::{Finding, Outcome};
 use candor_records::timeline::seconds;
 use candor_report::Ending;
 use candor_report::summary::{Age, Basis, StatedQuestion, Summary};

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use candor_client::Config;
-use candor_client::owner::{self, find_config};
+use candor_client::internal::owner::{self, find_config};
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 #[cfg(feature = "server")]
@@ -206,7 +206,7 @@ impl TrustArgs {
         // witnesses do, so a sound one can lack their cosignatures.
         let config = find_config(self.config.as_deref())?;
         let policy = Policy::parse(&Config::read(&config)?.policy)?;
-        if candor_client::LedgerDirectory::exists_beside(&config) {
+        if candor_client::internal::LedgerDirectory::exists_beside(&config) {
             return Ok(policy.without_witnessed());
         }
         Ok(policy)
@@ -513,7 +513,7 @@ fn choose(
     connection: &Connection,
     output: Output,
 ) -> anyhow::Result<ExitCode> {
-    if !candor_client::LedgerDirectory::exists(directory) && connection.is_configured() {
+    if !candor_client::internal::LedgerDirectory::exists(directory) && connection.is_configured() {
         return block_on(choose_cluster(
             &directory.to_string_lossy(),
             connection,

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use candor_admin::doctor::{self, Check, ClientConfig, Options, Report, Status};
 use candor_admin::service_list;
-use candor_client::{Client, LedgerDirectory};
+use candor_client::Client;
+use candor_client::internal::LedgerDirectory;
 use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
 use candor_local::serve;

@@ -98,7 +98,7 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
     // The gateway reports a missing configuration itself.
     if let Ok(file) = candor_client::find_config(config.client.as_deref()) {
         // This refuses where two ledgers may be meant.
-        candor_client::owner::find_config(config.client.as_deref())?;
+        candor_client::internal::owner::find_config(config.client.as_deref())?;
         crate::common::local_ledger::open_beside(&file)?;
     }
 

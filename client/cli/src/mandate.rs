@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow};
-use candor_client::{ChangeOptions, Client, NewRecord, Search, Story, owner};
+use candor_client::internal::{ClientExt as _, owner};
+use candor_client::{ChangeOptions, Client, NewRecord, Search, Story};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;

@@ -3,9 +3,10 @@
 use std::process::ExitCode;
 
 use anyhow::ensure;
-use candor_client::{Client, owner};
+use candor_client::Client;
+use candor_client::internal::owner;
 use candor_ledger::escape::escaped;
-use candor_ledger::fingerprint::name_problem;
+use candor_ledger::internal::name_problem;
 use candor_ledger::rules::roles::{NOW, Role, RoleChange, RoleEntry, Tenure};
 use candor_records::view::seconds;
 use clap::builder::{PossibleValuesParser, TypedValueParser};

@@ -31,7 +31,7 @@ Examples:
   candor serve ledger --upstream https://api.openai.com/v1 --cache --backup /mnt/backups/candor")]
 pub(crate) struct Arguments {
     /// Directory of the ledger. Created if missing.
-    #[arg(value_name = "DIR", default_value = candor_client::owner::DEFAULT_DIRECTORY)]
+    #[arg(value_name = "DIR", default_value = candor_client::internal::owner::DEFAULT_DIRECTORY)]
     directory: PathBuf,
     /// Base URL of the model provider whose calls are recorded, such as `http://127.0.0.1:8080/v1`.
     #[arg(long, value_name = "URL")]

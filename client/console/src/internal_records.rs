@@ -1,8 +1,7 @@
 //! The records that Candor keeps about its own work. They are in the ledger, but they are no cases.
 
 use candor_ledger::entry::{Entry, tenant};
-use candor_ledger::expiry;
-use candor_ledger::issued;
+use candor_ledger::internal::{expiry, issued};
 use candor_ledger::rules::{roles, settings};
 use candor_records::view::Record;
 

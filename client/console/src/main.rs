@@ -19,7 +19,8 @@ use std::time::Duration;
 
 use anyhow::bail;
 use candor_client::Client;
-use candor_client::owner::{self, find_config};
+use candor_client::internal::ClientExt as _;
+use candor_client::internal::owner::{self, find_config};
 use candor_records::findings::Kind;
 use candor_records::mandate::Finding;
 use clap::Parser as _;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::ensure;
-use candor_ledger::expiry::Obstacle;
+use candor_ledger::internal::expiry::Obstacle;
 use candor_ledger::time::Micros;
 use candor_records::findings::Kind;
 use serde_json::json;

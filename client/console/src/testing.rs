@@ -9,11 +9,11 @@ use std::time::Duration;
 use candor_client::Client;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Content, RulesChange};
-use candor_ledger::expiry::Forgotten;
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
+use candor_ledger::internal::decide_with;
+use candor_ledger::internal::expiry::Forgotten;
 use candor_ledger::rules::{
-    AddRecord, Admin, Change, EraseValue, Item, Operation, Outcome, RULES_V2, Request, Stamp,
-    decide_with, log,
+    AddRecord, Admin, Change, EraseValue, Item, Operation, Outcome, RULES_V2, Request, Stamp, log,
 };
 use candor_ledger::time::Micros;
 use candor_records::parse_subject;

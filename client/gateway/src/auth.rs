@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::request::Parts;
+use candor_client::internal::ClientExt as _;
 use candor_client::{Caller, Client, ClientBuilder, Error, ErrorCode as NodeErrorCode};
 use candor_ledger::digest::sha3_256;
 use parking_lot::Mutex;

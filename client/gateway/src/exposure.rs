@@ -8,7 +8,6 @@ use crate::credentials::parameter_credential;
 impl Settings {
     /// Describes a setting by which a caller without a token could use a stored key, or get the
     /// response to a request that it does not know.
-    #[doc(hidden)]
     pub fn find_exposure(&self) -> Option<String> {
         if self.auth.is_some() {
             return None;

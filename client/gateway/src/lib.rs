@@ -34,7 +34,6 @@ mod copies;
 mod credentials;
 mod exposure;
 mod followup;
-#[doc(hidden)]
 pub mod fuzzing;
 mod gateway;
 mod headers;
@@ -70,5 +69,4 @@ pub use journal::{Backlog, Journal};
 pub use mcp::{StdioSettings, serve_stdio};
 pub use price::{Money, Price};
 pub use server::serve;
-#[doc(hidden)]
 pub use server::serve_reloading;

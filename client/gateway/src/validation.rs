@@ -1,8 +1,9 @@
 //! Finds what the ledger would reject in a record, while its sender can still get the error.
 
+use candor_client::internal::NewRecordExt as _;
 use candor_client::{Client, NewRecord};
-use candor_ledger::entry::record_problem;
-use candor_ledger::fingerprint::{FieldError, name_problem};
+use candor_ledger::fingerprint::FieldError;
+use candor_ledger::internal::{name_problem, record_problem};
 use candor_records::schema::RecordKind;
 use candor_records::{Verdict, Violation, check_text, parse_subject, schema_of, typed};
 

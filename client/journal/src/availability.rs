@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{Client, Error, GetOptions};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::fingerprint::Fingerprint;

@@ -4,7 +4,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use candor_ledger::contents::piece::{PACKED_SIZE_MAX, Piece};
+use candor_ledger::internal::piece::{PACKED_SIZE_MAX, Piece};
 
 const PREFIX: &str = "deflate:";
 

@@ -5,15 +5,14 @@
 //! dead-letters/retry/<id>.json    those that the gateway is to send again
 //! ```
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use candor_ledger::digest::sha3_256_parts;
 use candor_ledger::escape::escaped;
-use candor_ledger::text::without_bom;
+use candor_ledger::internal::without_bom;
 use candor_ledger::time::Micros;
 use candor_storage::file::{AtomicWrite, create_private_directory, sync_parent};
 use serde::{Deserialize, Serialize};

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
 use candor_client::WaitingRecord;
+use candor_client::internal::ErasureGuardExt as _;
 use candor_ledger::time::Micros;
 use candor_runtime::Backoff;
 use candor_storage::file::sync_parent;

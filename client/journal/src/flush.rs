@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use candor_client::{Client, Error, FlushProgress};
+use candor_client::internal::{ClientExt as _, FlushProgress};
+use candor_client::{Client, Error};
 use candor_macros::compiled_once;
 use candor_runtime::Backoff;
 use futures::future::join_all;
@@ -27,7 +28,6 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Recorder {
     /// Polls every node for flushes, forever.
-    #[doc(hidden)]
     #[compiled_once]
     pub async fn serve_flushes(&self, client: &Client) {
         let mut polls = FuturesUnordered::new();
@@ -41,7 +41,6 @@ impl Recorder {
     }
 
     /// Tells the nodes to wait for this gateway no longer, unless its journal still has records.
-    #[doc(hidden)]
     #[compiled_once]
     pub async fn leave(&self, client: &Client) {
         let backlog = self.journal.backlog();

@@ -2,7 +2,8 @@
 
 use std::sync::OnceLock;
 
-use candor_client::{GivenRecord, ParsedRecord, PrivacyPolicy};
+use candor_client::PrivacyPolicy;
+use candor_client::internal::{GivenRecord, ParsedRecord};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::time::Micros;
 use candor_records::json::Exact;

@@ -7,10 +7,8 @@
 //! | processes per directory | one | any number |
 //!
 //! Both use the format in `file`, and reach the ledger through `sender`.
-#![warn(missing_docs)]
 
 mod availability;
-#[doc(hidden)]
 pub mod content;
 mod dead_letter;
 mod dead_letter_manager;
@@ -22,7 +20,6 @@ mod health;
 mod held;
 mod journal;
 mod journaled;
-#[doc(hidden)]
 pub mod oversized;
 mod record;
 mod recorder;
@@ -34,15 +31,11 @@ mod spool;
 mod tests;
 
 pub use dead_letter::{DeadLetter, DeadLetterContent, DeadLetters};
-#[doc(hidden)]
 pub use file::reencode_line;
-#[doc(hidden)]
 pub use health::{Health, Problem};
 pub use journal::{Backlog, Journal, JournalOptions};
-#[doc(hidden)]
 pub use journaled::JournaledRecord;
 pub use record::{PendingRecord, SpoolRecord};
 pub use recorder::Recorder;
-#[doc(hidden)]
 pub use resolver::{Resolver, Unresolved};
 pub use spool::{FlushTicket, Spool, SpoolBacklog, SpoolError, SpoolStatus, SpoolSurvey};

@@ -2,10 +2,12 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use candor_client::{Client, GivenRecord, NewContent, NewRecord, ParsedRecord};
+use candor_client::internal::{ClientExt as _, GivenRecord, ParsedRecord};
+use candor_client::{Client, NewContent, NewRecord};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::Subject;
-use candor_ledger::fingerprint::{FieldError, name_problem};
+use candor_ledger::fingerprint::FieldError;
+use candor_ledger::internal::name_problem;
 use candor_ledger::rules::ID_FIELDS;
 use candor_ledger::time::Micros;
 use candor_records::json::Exact;

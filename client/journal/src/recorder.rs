@@ -9,7 +9,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use candor_client::{Client, Retries};
+use candor_client::Client;
+use candor_client::internal::Retries;
 use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
 use candor_runtime::{Backoff, locked};
@@ -82,7 +83,6 @@ impl Recorder {
     }
 
     /// Adds a step that records pass before they are sent, after the steps that were added earlier.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_resolver(mut self, resolver: impl Resolver + 'static) -> Self {
         self.sender.get_mut().resolvers.push(Box::new(resolver));
@@ -97,14 +97,12 @@ impl Recorder {
     }
 
     /// Like [`Self::is_ready`], for a caller that rather goes on without the ledger than waits.
-    #[doc(hidden)]
     #[compiled_once]
     pub async fn is_responsive(&self) -> bool {
         !self.is_failing() && self.availability.wait(SHORT_WAIT).await
     }
 
     /// Returns what keeps records from the ledger, even while there are none. It appends no entry.
-    #[doc(hidden)]
     #[compiled_once]
     pub async fn health(&self) -> Health {
         let mut health = self.availability.health().await;

@@ -8,10 +8,13 @@ use std::collections::BTreeSet;
 use std::slice;
 use std::sync::{Arc, Mutex};
 
-use candor_client::internal::{Joining, join_parsed, remove_number};
+use candor_client::internal::{
+    ClientExt as _, DeduplicatorExt as _, ErasureGuardExt as _, Joining, Packer, ParsedRecord,
+    Retries, join_parsed, remove_number,
+};
 use candor_client::{
     ChangeOptions, Client, Deduplicator, ErasureGuard, Error, ErrorCode, Fault, KeyError,
-    NewContent, NewRecord, Packer, ParsedRecord, Retries, WaitFor, WaitingRecord,
+    NewContent, NewRecord, WaitFor, WaitingRecord,
 };
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{ENTRY_LEN_MAX, Subject};

@@ -3,10 +3,9 @@
 use std::sync::{LazyLock, Mutex};
 
 use bytes::Bytes;
-use candor_client::{
-    self as sdk, AnswerSource, Begun, ChangeOptions, Client, Error, ErrorCode, Flights, Moment,
-    PastOutcome,
-};
+use candor_client as sdk;
+use candor_client::internal::{Begun, ClientExt as _, DeliveryExt as _, Flights};
+use candor_client::{AnswerSource, ChangeOptions, Client, Error, ErrorCode, Moment, PastOutcome};
 use candor_ledger::entry::{Body, Op, Subject};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_runtime::locked;
@@ -29,7 +28,7 @@ pub(crate) fn flights(is_async: bool) -> PyResult<Flights> {
 
 /// A call whose output Python is computing. Equal calls wait until it is finished or abandoned.
 #[pyclass(frozen, module = "candor")]
-pub(crate) struct Computation(Mutex<Option<Box<sdk::Computation>>>);
+pub(crate) struct Computation(Mutex<Option<Box<sdk::internal::Computation>>>);
 
 #[pymethods]
 impl Computation {
@@ -40,7 +39,7 @@ impl Computation {
 }
 
 impl Computation {
-    pub(crate) fn take(&self) -> Option<Box<sdk::Computation>> {
+    pub(crate) fn take(&self) -> Option<Box<sdk::internal::Computation>> {
         locked(&self.0).take()
     }
 }

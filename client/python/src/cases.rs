@@ -1,5 +1,6 @@
 //! Joins decisions with what their cases say about them.
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{Client, Error, Recorded, Search};
 use candor_ledger::entry::{Entry, Subject};
 use candor_records::case::Case;

@@ -4,17 +4,20 @@ use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use candor_client::find::{Access, RecordFilter, Wanted};
-use candor_client::internal::{Followed, Given, following};
+use candor_client::internal::find::{Access, RecordFilter, Wanted};
+use candor_client::internal::{
+    ClientExt as _, Flights, Followed, Given, LedgerDirectory, following,
+};
 use candor_client::{
     AnchorOptions, CandidateReview, ChangeOptions, Client, ComputeOptions, Config, Environment,
-    ErasureTarget, Error, Flights, GetOptions, LedgerDirectory, LocalLedger, Lookup, Moment,
-    NewRecord, Recording, RetractionTarget, Search, SetItem, SetOptions, WaitFor,
+    ErasureTarget, Error, GetOptions, LocalLedger, Lookup, Moment, NewRecord, Recording,
+    RetractionTarget, Search, SetItem, SetOptions, WaitFor,
 };
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Model, Op, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::FieldErrorExt as _;
 use candor_ledger::time::Micros;
 use candor_records::privacy::without_digest_copies;
 use candor_records::schema::{RecordFields, RecordKind, field};
@@ -31,9 +34,8 @@ use crate::errors::{field_error, to_exception};
 use crate::fields::Fields;
 use crate::local::LedgerShare;
 use crate::process::{self, PerProcess};
-use crate::records;
 use crate::results::{AuditTrail, RawErasure, RawPreview, Recorded, SearchPage, Value, raw_hold};
-use crate::{cases, rows, words};
+use crate::{cases, records, rows, words};
 
 const CONFIG_NAME: &str = "client.toml";
 
@@ -365,7 +367,10 @@ impl Connection {
             {
                 let file = client.evidence_with_outputs(fingerprint, entry, Some(&options));
                 let file = file.await?;
-                return Ok((file.render(), candor_client::unproved_outputs(&file, entry)));
+                return Ok((
+                    file.render(),
+                    candor_client::internal::unproved_outputs(&file, entry),
+                ));
             }
             if entry.is_some() {
                 let problem = "needs a fingerprint and `contents=True`";
@@ -380,7 +385,10 @@ impl Connection {
                 .map(|gap| format!("the evidence does not cover {gap}"))
                 .collect();
             if contents {
-                warnings.extend(set.files().flat_map(candor_client::outputs_in_cache));
+                warnings.extend(
+                    set.files()
+                        .flat_map(candor_client::internal::outputs_in_cache),
+                );
             }
             Ok((set.render(), warnings))
         })
@@ -504,7 +512,7 @@ impl Connection {
     ) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
             let mut values = Vec::new();
-            for batch in contents.chunks(candor_ledger::batch_read::RECORDS_MAX) {
+            for batch in contents.chunks(candor_ledger::internal::batch_read::RECORDS_MAX) {
                 let wanted: Vec<_> = batch
                     .iter()
                     .map(|(seq, role)| Wanted::at(Seq(*seq), role))

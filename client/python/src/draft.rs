@@ -1,6 +1,7 @@
 //! A record that is parsed once, for its warnings, its validation and its way to the ledger.
 
-use candor_client::{Error, GivenRecord, NewContent, ParsedRecord, PrivacyPolicy};
+use candor_client::internal::{GivenRecord, ParsedRecord};
+use candor_client::{Error, NewContent, PrivacyPolicy};
 use candor_journal::SpoolRecord;
 use candor_ledger::entry::Subject;
 use pyo3::prelude::*;

@@ -6,6 +6,7 @@ use candor_client::{
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::SemanticMatch;
 use candor_ledger::fingerprint::{FieldError, FingerprintFields};
+use candor_ledger::internal::FieldErrorExt as _;
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyDict, PyFloat, PyInt, PyString};
 

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
 
-use candor_client::{ChangeOptions, Client, Deduplicator, Error, ParsedRecord, Recorded, Search};
+use candor_client::internal::{ClientExt as _, DeduplicatorExt as _, ParsedRecord};
+use candor_client::{ChangeOptions, Client, Deduplicator, Error, Recorded, Search};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::RequestId;
 use candor_ledger::time::Micros;

@@ -1,10 +1,9 @@
 //! Adds the rows of a data frame with the safeguards of an import.
 
-use candor_client::internal::{Joining, move_to_cases};
-use candor_client::{
-    ChangeOptions, Client, Error, ExportSurvey, ImportCheck, ImportedFile, NewRecord, Recorded,
-    Repetition, UnmatchedOutcomes,
+use candor_client::internal::{
+    ExportSurvey, ImportCheckExt as _, Joining, Repetition, UnmatchedOutcomes, move_to_cases,
 };
+use candor_client::{ChangeOptions, Client, Error, ImportCheck, ImportedFile, NewRecord, Recorded};
 use candor_records::schema::RecordKind;
 
 use crate::draft::Draft;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use candor_client::find::{PhraseSearch, RecordFilter};
-use candor_client::internal::{Verb, cases_to_export};
+use candor_client::internal::find::{PhraseSearch, RecordFilter};
+use candor_client::internal::{ClientExt as _, Verb, cases_to_export};
 use candor_client::{Client, Error};
 use candor_ledger::entry::Subject;
-use candor_ledger::text::base64;
+use candor_ledger::internal::base64;
 use candor_records::names::display_subject;
 use candor_records::phrase::Phrase;
 use candor_records::timeline::describe_content;

@@ -1,6 +1,6 @@
 //! Conversations with the support assistant, as the requests and answers of a chat API.
 
-use candor_ledger::text::base64;
+use candor_ledger::internal::base64;
 use serde_json::{Value, json};
 
 const SYSTEM_PROMPT: &str = "You are the support assistant of Synthetic Bank. Be brief and kind.\n\

@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
-use candor_ledger::text::{self, parse_base64};
+use candor_ledger::internal::parse_base64;
+use candor_ledger::text;
 use zeroize::Zeroizing;
 
 /// Reads a text file.

@@ -10,7 +10,6 @@
 //! Nothing here prints or parses a command line: a service takes options, and returns its result or
 //! reports through a callback. The anchor logs with `tracing`.
 #![forbid(unsafe_code)]
-#![warn(missing_docs)]
 
 #[cfg(feature = "server")]
 pub mod anchor;
@@ -22,7 +21,6 @@ pub mod files;
 pub mod human;
 #[cfg(feature = "server")]
 mod index;
-#[doc(hidden)]
 pub mod recovery;
 pub mod secrets;
 

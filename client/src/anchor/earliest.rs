@@ -12,10 +12,9 @@ use candor_ledger::anchoring::{
 };
 use candor_ledger::head::Head;
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::verify::clock::{Dated, EntryDate};
+use candor_ledger::internal::clock::{Dated, EntryDate};
 use candor_macros::compiled_once;
-use candor_proto::ErrorCode;
-use candor_proto::record_v1 as wire;
+use candor_proto::{ErrorCode, record_v1 as wire};
 
 use super::{
     AnchorOptions, StoredHead, TIMESTAMP_ROUNDS_MAX, keep_new_signers, parse_tree, witnessed_size,
@@ -163,9 +162,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::link_trees`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn add_earliest_heads(
+    pub(crate) async fn add_earliest_heads(
         &self,
         proofs: &mut OutsideProofs,
         checkpoint: &Head,

@@ -7,18 +7,19 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use candor_ledger::anchoring::{HEADS_MAX, Link, LinkedHead, Observations, OutsideProofs};
+use candor_ledger::anchoring::{HEADS_MAX, Link, LinkedHead, OutsideProofs};
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::entry::{Entry, Op, Subject};
 use candor_ledger::evidence::{Evidence, EvidenceEntry, EvidenceFile};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::head::Head;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::Observations;
+use candor_ledger::internal::clock::EntryDate;
 use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::tree::leaf_hash;
-use candor_ledger::verify::clock::EntryDate;
 use candor_macros::compiled_once;
 use tokio::time::Instant;
 
@@ -52,14 +53,11 @@ pub struct AnchorOptions {
     /// The trees of checkpoints that the recipient saved. The file proves that it extends them.
     pub since: Vec<Head>,
     /// Gets the warning that a party did not answer, which is otherwise logged.
-    #[doc(hidden)]
-    pub on_warning: Option<fn(&str)>,
+    pub(crate) on_warning: Option<fn(&str)>,
     /// Leaves out the earliest heads, for evidence inside a report that has them itself.
-    #[doc(hidden)]
-    pub is_embedded: bool,
+    pub(crate) is_embedded: bool,
     /// The dates of the file's entries, in order. Without them, a sample of its range stands in.
-    #[doc(hidden)]
-    pub dates: Option<Vec<EntryDate>>,
+    pub(crate) dates: Option<Vec<EntryDate>>,
 }
 
 /// Proofs about one checkpoint.
@@ -74,6 +72,14 @@ pub struct Anchors {
 }
 
 impl AnchorOptions {
+    pub(crate) fn set_on_warning(&mut self, report: fn(&str)) {
+        self.on_warning = Some(report);
+    }
+
+    pub(crate) fn set_embedded(&mut self, is_embedded: bool) {
+        self.is_embedded = is_embedded;
+    }
+
     /// Waits this long for witnesses, and then fails with [`Error::NotWitnessed`].
     #[must_use]
     pub fn wait(mut self, timeout: Duration) -> Self {
@@ -89,9 +95,8 @@ impl AnchorOptions {
     }
 
     /// States the dates of the file's entries, in order.
-    #[doc(hidden)]
     #[must_use]
-    pub fn for_dates(mut self, dates: impl IntoIterator<Item = EntryDate>) -> Self {
+    pub(crate) fn for_dates(mut self, dates: impl IntoIterator<Item = EntryDate>) -> Self {
         self.dates = Some(dates.into_iter().collect());
         self
     }

@@ -7,8 +7,8 @@ use candor_ledger::canonical::{Object, Value};
 use candor_ledger::entry::{Body, RECORD_LEN_MAX, RecordAdd, Subject, reserved};
 use candor_ledger::head::Head;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::{ValueExt as _, base64, parse_base64};
 use candor_ledger::note::{Note, NoteSignature};
-use candor_ledger::text::{base64, parse_base64};
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 

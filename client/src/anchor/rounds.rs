@@ -26,9 +26,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn request_outside_proofs(&self, last: Seq) -> Result<Option<String>, Error> {
+    pub(crate) async fn request_outside_proofs(&self, last: Seq) -> Result<Option<String>, Error> {
         let policy = self.policy();
         let is_expected =
             !policy.witnesses().is_empty() || !policy.timestamp_authorities().is_empty();
@@ -154,9 +153,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn poll_round(
+    pub(crate) async fn poll_round(
         &self,
         finished: TreeSize,
         has_failed: bool,

@@ -6,11 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use candor_ledger::batch_read::RECORDS_MAX;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::Entry;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::batch_read::RECORDS_MAX;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::response_words;

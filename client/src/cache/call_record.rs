@@ -4,6 +4,7 @@ use bytes::Bytes;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::{FieldError, FingerprintFields};
+use candor_ledger::internal::FieldErrorExt as _;
 use candor_proto::ErrorCode;
 use candor_records::privacy::PERSON_IDS_ROLE;
 use candor_records::schema::{CaptureMethod, RecordFields, RecordKind, ServedFrom, Status, field};

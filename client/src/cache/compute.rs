@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use candor_ledger::entry::{Metadata, Params};
 use candor_ledger::fingerprint::{FieldError, Fingerprint, Pattern};
+use candor_ledger::internal::FieldErrorExt as _;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use tokio::time::Instant;
@@ -41,7 +42,6 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of the first half of `get_or_compute`.
-#[doc(hidden)]
 pub enum Begun {
     /// Nothing is left to do.
     Answered(Box<Answer<Bytes>>),
@@ -50,7 +50,6 @@ pub enum Begun {
 }
 
 /// A call whose output is being computed. Equal calls wait until it is finished or dropped.
-#[doc(hidden)]
 pub struct Computation {
     client: Client,
     /// The request, still without an output.
@@ -130,9 +129,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`ComputeError::Ledger`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn begin_computation(
+    pub(crate) async fn begin_computation(
         &self,
         flights: &Flights,
         request: SetItem,

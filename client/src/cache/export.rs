@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use candor_ledger::contents::output::OUTPUT_ROLE;
 use candor_ledger::contents::{Contents, DisclosedRecord};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::tenant::{ENCRYPTED_MEDIA_TYPE, has_own_key};
@@ -12,6 +11,8 @@ use candor_ledger::escape::escaped;
 use candor_ledger::evidence::{EVIDENCE_LEN_MAX, Evidence, EvidenceEntry, EvidenceFile};
 use candor_ledger::fingerprint::{FieldError, Fingerprint, Pattern};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::output::OUTPUT_ROLE;
+use candor_ledger::internal::{ContentsExt as _, FieldErrorExt as _};
 use candor_macros::compiled_once;
 use candor_proto::cache_v1::get_as_of_response::Outcome;
 use candor_records::schema::field;
@@ -190,7 +191,6 @@ impl Client {
 }
 
 /// Says where the answers of a case are that its evidence lacks, because only the cache has them.
-#[doc(hidden)]
 pub fn outputs_in_cache(file: &EvidenceFile) -> Vec<String> {
     let mut fingerprints = BTreeSet::new();
     for shown in &file.evidence.entries {

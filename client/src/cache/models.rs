@@ -10,6 +10,7 @@ use bytes::Bytes;
 use candor_ledger::entry::{Body, Entry, Model, ModelSupersede, Op, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::RequestId;
+use candor_ledger::internal::FieldErrorExt as _;
 use candor_macros::compiled_once;
 use candor_proto::{ErrorCode, cache_v1 as wire};
 use candor_records::privacy::encode_name;
@@ -225,9 +226,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn model_changes(&self, model: &Model) -> Result<Vec<ModelSupersede>, Error> {
+    pub(crate) async fn model_changes(&self, model: &Model) -> Result<Vec<ModelSupersede>, Error> {
         let subject = Subject::Model(encode(model)).to_string();
         let trail = match self.auditlog(&subject).await {
             Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {

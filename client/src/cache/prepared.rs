@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use candor_ledger::entry::{Params, Subject};
 use candor_ledger::fingerprint::{FieldError, Fingerprint, Pattern};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::FieldErrorExt as _;
 use candor_proto::audit_v1::ResultState;
 use candor_proto::cache_v1 as wire;
 

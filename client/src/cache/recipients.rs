@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use candor_ledger::batch_read::RECORDS_MAX;
 use candor_ledger::entry::{Body, Entry, SemanticMatch, Subject, Write, tenant};
 use candor_ledger::fingerprint::{FieldError, Fingerprint, Pattern};
 use candor_ledger::ids::Seq;
-use candor_ledger::rules::REFRESH_REASON;
+use candor_ledger::internal::batch_read::RECORDS_MAX;
+use candor_ledger::internal::{FieldErrorExt as _, REFRESH_REASON};
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
@@ -133,8 +133,7 @@ impl DeliveryKind {
 
 impl PersonIds {
     /// Returns the IDs for a reader, or else in brackets why they are unknown.
-    #[doc(hidden)]
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         match self {
             Self::Known(ids) => ids.join("; "),
             unknown => format!("({})", unknown.note()),
@@ -156,8 +155,7 @@ impl PersonIds {
 
 impl Delivery {
     /// The headings for [`Self::to_row`].
-    #[doc(hidden)]
-    pub const COLUMNS: [&str; 12] = [
+    pub(crate) const COLUMNS: [&str; 12] = [
         "time",
         "served_to",
         "caller",
@@ -173,8 +171,7 @@ impl Delivery {
     ];
 
     /// Returns the cells of a table. Several persons share one.
-    #[doc(hidden)]
-    pub fn to_row(&self) -> [String; 12] {
+    pub(crate) fn to_row(&self) -> [String; 12] {
         let persons = match &self.persons {
             PersonIds::Known(ids) => ids.join("; "),
             _ => String::new(),
@@ -198,8 +195,7 @@ impl Delivery {
     }
 
     /// Returns the object that the command line and Python show.
-    #[doc(hidden)]
-    pub fn to_json(&self) -> serde_json::Value {
+    pub(crate) fn to_json(&self) -> serde_json::Value {
         let (persons, note) = match &self.persons {
             PersonIds::Known(ids) => (ids.as_slice(), None),
             unknown => ([].as_slice(), Some(unknown.note())),

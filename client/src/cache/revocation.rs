@@ -4,6 +4,7 @@ use candor_ledger::entry::{Body, Entry, Op, Revocation, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::RequestId;
+use candor_ledger::internal::FieldErrorExt as _;
 use candor_macros::compiled_once;
 use candor_proto::{ErrorCode, cache_v1 as wire};
 use candor_records::privacy;
@@ -122,8 +123,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::revoke`].
-    #[doc(hidden)]
-    pub async fn revoke_alone(
+    pub(crate) async fn revoke_alone(
         &self,
         fingerprint: Fingerprint,
         output_hash: [u8; 32],

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Body;
-use candor_ledger::expiry::RETENTION_REASON;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
-use candor_ledger::rules::REFRESH_REASON;
+use candor_ledger::internal::REFRESH_REASON;
+use candor_ledger::internal::expiry::RETENTION_REASON;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_proto::audit_v1::ResultState;
@@ -94,9 +94,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::set_attested`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn store(&self, item: SetItem) -> Result<Attested, Error> {
+    pub(crate) async fn store(&self, item: SetItem) -> Result<Attested, Error> {
         let inner = &*self.inner;
         inner.ensure_writer()?;
         let wait = Wait {

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use candor_ledger::contents::is_export;
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::is_export;
 use candor_proto::ErrorCode;
 use candor_records::retraction;
 use candor_records::transcript::role;

@@ -22,8 +22,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
-    #[doc(hidden)]
-    pub async fn unexpired_minimums(
+    pub(crate) async fn unexpired_minimums(
         &self,
         retention: &Retention,
         erasable: &[(Subject, String)],

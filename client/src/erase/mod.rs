@@ -6,6 +6,7 @@ use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Subject, tenant};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::{FieldErrorExt as _, TaggedDigestExt as _};
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::schema::field;
@@ -67,8 +68,7 @@ impl<'t> ErasureTarget<'t> {
     }
 
     /// Refuses a reason or approver that contains the person's identifier. Both are permanent.
-    #[doc(hidden)]
-    pub fn check_privacy(self, reason: &str, approver: &str) -> Result<(), FieldError> {
+    pub(crate) fn check_privacy(self, reason: &str, approver: &str) -> Result<(), FieldError> {
         let Self::Person(person) = self else {
             return Ok(());
         };

@@ -256,8 +256,7 @@ impl Erasure {
     }
 
     /// Describes [`Self::unattributed_contents`], unless there are none or they are the candidates'.
-    #[doc(hidden)]
-    pub fn unattributed_notice(&self) -> Option<String> {
+    pub(crate) fn unattributed_notice(&self) -> Option<String> {
         let contents = counted(self.unattributed_contents, "content");
         let is_needed = self.unattributed_contents > 0 && self.candidates.is_empty();
         is_needed.then(|| format!("{contents} in other cases of the same trace"))

@@ -10,7 +10,8 @@ use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_ledger::rules::erasure_request::{DECISION, HASHED_DECISION, KIND, is_request};
+use candor_ledger::internal::{HASHED_DECISION, TaggedDigestExt as _, ValueExt as _};
+use candor_ledger::rules::erasure_request::{DECISION, KIND, is_request};
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_records::names;
@@ -376,9 +377,8 @@ impl Client {
     /// Records a hashed copy of each erasure request that names its target openly and has none, so
     /// that the originals can expire. Returns the positions of all originals. Call it before their
     /// cases expire. It needs the same rights as an erasure.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn hash_erasure_requests(&self) -> Result<BTreeSet<Seq>, Error> {
+    pub(crate) async fn hash_erasure_requests(&self) -> Result<BTreeSet<Seq>, Error> {
         let all = ErasureRequest::find(self, Seq(0)..Seq(u64::MAX), |_| true).await?;
         let (hashed, originals): (Vec<_>, Vec<_>) =
             all.into_iter().partition(ErasureRequest::is_hashed);

@@ -6,6 +6,7 @@ use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::FieldErrorExt as _;
 use candor_records::schema::RecordKind;
 
 use crate::client::Client;

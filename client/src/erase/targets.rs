@@ -2,6 +2,7 @@
 
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::internal::TaggedDigestExt as _;
 use candor_ledger::time::Micros;
 
 use super::request::{ErasureRequest, decision_targets, person_targets, unnamed_targets};
@@ -10,8 +11,7 @@ use crate::record::person::is_keyed;
 
 impl Client {
     /// Returns the target and the time of an erasure request, unless it is for only some contents.
-    #[doc(hidden)]
-    pub fn whole_erasure_request(entry: &Entry) -> Option<(String, Micros)> {
+    pub(crate) fn whole_erasure_request(entry: &Entry) -> Option<(String, Micros)> {
         let request = ErasureRequest::from_entry(entry)?;
         request
             .roles
@@ -20,20 +20,17 @@ impl Client {
     }
 
     /// Returns the targets that a request to erase a case may have.
-    #[doc(hidden)]
-    pub fn targets_of_case(&self, case: &Subject) -> Vec<String> {
+    pub(crate) fn targets_of_case(&self, case: &Subject) -> Vec<String> {
         decision_targets(case, self)
     }
 
     /// The same for the request that a case gets if one of its persons is erased.
-    #[doc(hidden)]
-    pub fn targets_of_persons_case(&self, case: &Subject) -> Vec<String> {
+    pub(crate) fn targets_of_persons_case(&self, case: &Subject) -> Vec<String> {
         unnamed_targets(case, self)
     }
 
     /// The same for the person whom an entry names by this pseudonym.
-    #[doc(hidden)]
-    pub fn targets_of_person(&self, pseudonym: &str) -> Vec<String> {
+    pub(crate) fn targets_of_person(&self, pseudonym: &str) -> Vec<String> {
         let mut pseudonyms = vec![pseudonym.to_owned()];
         if let Some(digest) = TaggedDigest::parse_tagged(pseudonym)
             && !is_keyed(digest)

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::tenant;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::ValueExt as _;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;

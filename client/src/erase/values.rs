@@ -1,8 +1,8 @@
 //! Erases values by their digests, one at a time or in batches.
 
 use candor_ledger::entry::{Body, Entry, Op, Subject};
-use candor_ledger::expiry::RETENTION_REASON;
 use candor_ledger::ids::RequestId;
+use candor_ledger::internal::expiry::RETENTION_REASON;
 use candor_macros::compiled_once;
 use candor_proto::{ErrorCode, record_v1 as wire};
 use candor_records::names;
@@ -122,9 +122,8 @@ impl Client {
 
     /// Like [`Client::erase`] for each value, with commands and seals that they share. Returns the
     /// outcomes in the same order. If a whole batch fails, the later values get its error unsent.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn erase_many(
+    pub(crate) async fn erase_many(
         &self,
         values: &[ValueToErase],
         approver: &str,

@@ -140,8 +140,7 @@ impl ErasureGuard {
     }
 
     /// Whether any erasure was requested from this time on, as far as the guard has loaded them.
-    #[doc(hidden)]
-    pub fn has_request_since(&self, time: Micros) -> bool {
+    pub(crate) fn has_request_since(&self, time: Micros) -> bool {
         self.requests
             .values()
             .flatten()
@@ -250,9 +249,8 @@ impl ErasureGuard {
     ///
     /// # Errors
     /// See [`settle`](Self::settle).
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn settle_covered(&mut self) -> Result<(), Error> {
+    pub(crate) async fn settle_covered(&mut self) -> Result<(), Error> {
         let added = std::mem::take(&mut self.added);
         let is_covered = added
             .iter()

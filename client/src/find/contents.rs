@@ -276,9 +276,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::read_content`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn read_excerpts(&self, hits: &[Hit]) -> Result<Vec<(Hit, Excerpt)>, Error> {
+    pub(crate) async fn read_excerpts(&self, hits: &[Hit]) -> Result<Vec<(Hit, Excerpt)>, Error> {
         let mut excerpts = Vec::new();
         for chunk in hits.chunks(CONCURRENT_CASES) {
             let reads: Vec<_> = chunk.iter().map(|hit| self.read_excerpt(hit)).collect();

@@ -188,9 +188,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::find_records`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn list_records(
+    pub(crate) async fn list_records(
         &self,
         filter: &RecordFilter,
         limit: usize,
@@ -238,9 +237,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn recent_kinds(&self) -> Result<BTreeSet<String>, Error> {
+    pub(crate) async fn recent_kinds(&self) -> Result<BTreeSet<String>, Error> {
         let mut kinds = BTreeSet::new();
         let caller = self.whoami().await?;
         if !["audit", "audit-all", "entries"]

@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use candor_ledger::canonical::Value;
 use candor_ledger::digest::{TaggedDigest, sha3_256, sha256_parts};
 use candor_ledger::entry::{Entry, Subject};
-use candor_ledger::fingerprint::name_problem;
+use candor_ledger::internal::{TaggedDigestExt as _, name_problem, search_names};
 use candor_ledger::rules::id_name;
-use candor_ledger::search_names;
 use candor_records::digests::REFERENCES;
 use candor_records::names;
 use candor_records::schema::{Field, Text, field};
@@ -34,8 +33,7 @@ pub struct IdQuery {
 
 impl Client {
     /// Returns the `credential_pseudonym` of a request with these credentials, which are sorted.
-    #[doc(hidden)]
-    pub fn credential_pseudonym(&self, credentials: &[Vec<u8>]) -> String {
+    pub(crate) fn credential_pseudonym(&self, credentials: &[Vec<u8>]) -> String {
         self.pseudonym(&credentials_digest(credentials).to_string())
     }
 }

@@ -1,7 +1,7 @@
 //! The searches that `candor record find` and the console share.
 
-mod contents;
-mod filter;
+pub(crate) mod contents;
+pub(crate) mod filter;
 mod id;
 mod phrase;
 mod selection;

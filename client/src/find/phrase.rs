@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::FieldErrorExt as _;
 use candor_macros::compiled_once;
 use candor_records::phrase::Phrase;
 use futures::FutureExt as _;
@@ -106,6 +107,7 @@ impl PhraseSearch {
         })
     }
 
+    /// Returns what it has found and searched so far.
     pub fn report(&self) -> &PhraseReport {
         &self.report
     }

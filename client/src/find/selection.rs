@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use candor_ledger::batch_read::{BYTES_MAX, RECORDS_MAX};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::batch_read::{BYTES_MAX, RECORDS_MAX};
 use candor_records::view::Record;
 
 use super::contents::{Candidate, NotSearched};

@@ -88,9 +88,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn extend_holds(&self) -> Result<Option<Seq>, Error> {
+    pub(crate) async fn extend_holds(&self) -> Result<Option<Seq>, Error> {
         self.add_missing_holds(&self.missing_holds(&[]).await?)
             .await
     }

@@ -134,9 +134,8 @@ impl Client {
     }
 
     /// Returns the first record of each hold that is in force, newest first.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn holds(&self) -> Result<Vec<Recorded>, Error> {
+    pub(crate) async fn holds(&self) -> Result<Vec<Recorded>, Error> {
         let standing = StandingHolds::read(self).await?.by_subject.into_values();
         let mut holds: Vec<_> = standing
             .filter_map(|holds| holds.into_iter().next())
@@ -156,9 +155,8 @@ impl Client {
     }
 
     /// Like [`Client::describe_hold`], and repeats the change for the other cases of its ID.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn finish_hold(&self, recorded: Recorded) -> HoldChange {
+    pub(crate) async fn finish_hold(&self, recorded: Recorded) -> HoldChange {
         let mut change = HoldChange::new(recorded);
         match self.repeat_hold(&mut change).await {
             // The description warns of a token that may not read.

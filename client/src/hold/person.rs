@@ -5,6 +5,7 @@
 
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::FieldError;
+use candor_ledger::internal::FieldErrorExt as _;
 use candor_macros::compiled_once;
 use candor_records::names;
 use candor_records::schema::{HoldAction, RecordFields, RecordKind, field};

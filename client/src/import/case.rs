@@ -258,6 +258,8 @@ fn file_rank(file: Option<usize>) -> usize {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
+    use candor_ledger::internal::ObjectExt as _;
+
     use super::*;
 
     /// Returns a case of inferences, as read from the entries 0, 1 and so on.

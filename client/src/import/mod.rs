@@ -9,6 +9,7 @@ use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::tenant::{self, COMMITMENT_FIELD, KEY_FIELD, PERSONS_FIELD};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::TaggedDigestExt as _;
 use candor_macros::compiled_once;
 use candor_records::label::Label;
 use candor_records::schema::{RecordKind, field};
@@ -26,7 +27,7 @@ use crate::request::record::NewRecord;
 
 mod case;
 mod erased;
-mod returns;
+pub(crate) mod returns;
 mod unmatched;
 
 use case::{Case, Facet};
@@ -240,8 +241,7 @@ impl ImportCheck {
     }
 
     /// Whether the ledger or an accepted row has a record of this one's subject and kind.
-    #[doc(hidden)]
-    pub fn has_kind(&self, record: &NewRecord) -> bool {
+    pub(crate) fn has_kind(&self, record: &NewRecord) -> bool {
         self.case(record)
             .candidates(&Facet::Kind(&record.kind, None))
             .any(|seen| seen.kind == record.kind && !seen.is_retracted)
@@ -309,8 +309,7 @@ impl ImportCheck {
     }
 
     /// Like [`Self::conflict`], for a caller that keeps the record's form.
-    #[doc(hidden)]
-    pub fn conflict_in_form(
+    pub(crate) fn conflict_in_form(
         &self,
         record: &NewRecord,
         form: &StoredForm,
@@ -380,8 +379,7 @@ impl ImportCheck {
     }
 
     /// Like [`Self::change`], for a caller that keeps the record's form.
-    #[doc(hidden)]
-    pub fn change_in_form(
+    pub(crate) fn change_in_form(
         &self,
         record: &NewRecord,
         form: &StoredForm,
@@ -453,8 +451,12 @@ impl ImportCheck {
     }
 
     /// Like [`Self::accept`], for a caller that keeps the record's form.
-    #[doc(hidden)]
-    pub fn accept_in_form(&mut self, record: &NewRecord, form: &StoredForm, file: ImportedFile) {
+    pub(crate) fn accept_in_form(
+        &mut self,
+        record: &NewRecord,
+        form: &StoredForm,
+        file: ImportedFile,
+    ) {
         let seen = SeenRecord {
             position: 0,
             seq: None,

@@ -33,7 +33,6 @@ pub(super) struct Series {
 }
 
 /// What a first pass over all rows has shown about their files.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct ExportSurvey {
     /// Each file with the kinds of which it has a record that the ledger never had.
@@ -50,7 +49,6 @@ struct SeriesRows {
 }
 
 /// The meaning of a row that the ledger has.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Repetition {
@@ -73,8 +71,7 @@ impl ExportSurvey {
 
 impl ImportCheck {
     /// Notes a row in the first pass, after it was found or, if it `is_new`, accepted.
-    #[doc(hidden)]
-    pub fn survey(
+    pub(crate) fn survey(
         &self,
         survey: &mut ExportSurvey,
         record: &NewRecord,
@@ -104,8 +101,7 @@ impl ImportCheck {
     }
 
     /// Judges a row that was [found](Self::find). The survey must cover its whole file.
-    #[doc(hidden)]
-    pub fn repetition(
+    pub(crate) fn repetition(
         &self,
         survey: &ExportSurvey,
         record: &NewRecord,
@@ -136,8 +132,7 @@ impl ImportCheck {
 
     /// Whether a row of a later export has other fields than the latest record of its series. It is
     /// then news, even if it differs from an older record only in its contents.
-    #[doc(hidden)]
-    pub fn has_new_value(
+    pub(crate) fn has_new_value(
         &self,
         survey: &ExportSurvey,
         record: &NewRecord,

@@ -86,9 +86,8 @@ impl Client {
     ///
     /// It checks only sealed ones, because a search may miss the decision of any other. The records
     /// are in the ledger, so a search that is denied or fails is no error.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn check_outcomes(&self, added: &[Recorded]) -> Option<String> {
+    pub(crate) async fn check_outcomes(&self, added: &[Recorded]) -> Option<String> {
         let sealed = added.iter().filter(|recorded| recorded.sealed.is_some());
         let mut outcomes = BTreeSet::new();
         let mut remarks = BTreeSet::new();

@@ -15,6 +15,7 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{
     By, ExpectedIndex, IndexEntry, IndexEvidence, Leaf, Name, ProvedRegister, verify_index_evidence,
 };
+use candor_ledger::internal::IndexEvidenceExt as _;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::leaf_hash;
@@ -32,7 +33,7 @@ use crate::response::recorded::Recorded;
 use crate::transport::endpoint::{NodeChannel, bearer};
 
 mod query;
-mod service;
+pub(crate) mod service;
 pub mod wire;
 
 pub use query::{IndexOptions, IndexQuery};
@@ -157,9 +158,8 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Rejected`] if the token may not read the entry.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn tenant_of_entry_as(&self, token: &str, seq: Seq) -> Result<String, Error> {
+    pub(crate) async fn tenant_of_entry_as(&self, token: &str, seq: Seq) -> Result<String, Error> {
         let token = bearer(token)?;
         let send = |channel: NodeChannel, _| {
             let seq = seq.0;
@@ -233,9 +233,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::anchors`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn outside_proofs(
+    pub(crate) async fn outside_proofs(
         &self,
         checkpoint: &VerifiedCheckpoint,
         changes: &[Receipt],

@@ -7,7 +7,7 @@ use candor_ledger::entry::tenant::RegisteredKey;
 use candor_ledger::fingerprint::{FieldError, Fingerprint};
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{ExpectedIndex, ExpectedPerson, NAMES_MAX_V2, Name};
-use candor_ledger::verify::quoted;
+use candor_ledger::internal::{FieldErrorExt as _, quoted};
 use candor_records::{lookup, names, privacy};
 
 use crate::anchor::AnchorOptions;

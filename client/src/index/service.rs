@@ -2,9 +2,10 @@
 
 use std::ops::RangeInclusive;
 
-use candor_ledger::expiry::ExpiryRecord;
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{By, Name, ProvedExpiries, RunProof, shows_rules_4};
+use candor_ledger::index::{By, Name, RunProof, shows_rules_4};
+use candor_ledger::internal::ProvedExpiries;
+use candor_ledger::internal::expiry::ExpiryRecord;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
@@ -37,28 +38,11 @@ pub struct IndexProofs {
 }
 
 impl Client {
-    /// Returns the last entry accounted for, and unverified proofs: for some names, or else for all
-    /// names of some kinds.
+    /// Returns the unverified proofs for these names, with the register for a person.
     ///
     /// # Errors
     /// See [`Client::index_evidence`].
-    #[doc(hidden)]
-    pub async fn index_proofs(
-        &self,
-        (names, groups): (&[Name], &[By]),
-        entries: &RangeInclusive<Seq>,
-        options: &IndexOptions,
-    ) -> Result<(Seq, Vec<RunProof>), Error> {
-        let proofs = self.request_proofs((names, groups), entries, options);
-        proofs.await.map(|proofs| (proofs.to, proofs.runs))
-    }
-
-    /// Like [`Client::index_proofs`], with the register for a person.
-    ///
-    /// # Errors
-    /// See [`Client::index_evidence`].
-    #[doc(hidden)]
-    pub async fn request_proofs(
+    pub(crate) async fn request_proofs(
         &self,
         (names, groups): (&[Name], &[By]),
         entries: &RangeInclusive<Seq>,
@@ -71,8 +55,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::index_evidence`].
-    #[doc(hidden)]
-    pub async fn request_event_proofs(
+    pub(crate) async fn request_event_proofs(
         &self,
         (groups, events): (&[By], WireEvents),
         options: &IndexOptions,
@@ -86,9 +69,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::index_evidence`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn request_period_proof(
+    pub(crate) async fn request_period_proof(
         &self,
         request: PeriodRequest,
         options: &IndexOptions,
@@ -102,9 +84,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn expiry_entries(
+    pub(crate) async fn expiry_entries(
         &self,
         proofs: &[RunProof],
         since: Micros,

@@ -11,9 +11,8 @@ use std::time::Duration;
 
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::escape::escaped;
-use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
-use candor_ledger::search_names;
+use candor_ledger::internal::{name_problem, search_names};
 use candor_macros::compiled_once;
 use candor_records::names;
 use candor_records::schema::{RecordKind, field};
@@ -103,8 +102,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::turn_cases`].
-    #[doc(hidden)]
-    pub async fn move_to_cases(
+    pub(crate) async fn move_to_cases(
         &self,
         records: &mut [impl BorrowMut<NewRecord>],
     ) -> Result<(), Error> {

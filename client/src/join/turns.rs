@@ -30,9 +30,8 @@ impl Client {
     ///
     /// # Errors
     /// Fails only while the ledger is unavailable.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn turn_cases(
+    pub(crate) async fn turn_cases(
         &self,
         turns: &BTreeSet<TurnId>,
     ) -> Result<BTreeMap<TurnId, String>, Error> {
@@ -71,9 +70,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::turn_cases`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn wait_for_turn_cases(
+    pub(crate) async fn wait_for_turn_cases(
         &self,
         mut turns: BTreeSet<TurnId>,
     ) -> Result<BTreeMap<TurnId, String>, Error> {

@@ -38,26 +38,20 @@ pub struct LedgerDirectory {
 
 impl LedgerDirectory {
     /// The file in which a server says what is wrong with the backup. Otherwise it does not exist.
-    #[doc(hidden)]
     pub const BACKUP_PROBLEM: &str = "data/backup-problem";
 
     /// Exists while no person has confirmed the clock after a large step, and says why.
-    #[doc(hidden)]
     pub const CLOCK_UNCONFIRMED: &str = "data/clock-unconfirmed";
     /// The same, if the node has found the clock far ahead at a start.
-    #[doc(hidden)]
     pub const START_UNCONFIRMED: &str = "data/node/clock-unconfirmed";
 
     /// Exists while the console that a server runs keeps failing, and says how.
-    #[doc(hidden)]
     pub const CONSOLE_PROBLEM: &str = "data/console-problem";
 
     /// Exists while another directory continues the same ledger, and says what to do.
-    #[doc(hidden)]
     pub const RIVAL: &str = "data/rival";
 
     /// Marks the temporary copy through which a read-only directory is served.
-    #[doc(hidden)]
     pub const READ_ONLY: &str = ".read-only";
 
     /// Returns whether a directory is a ledger's.

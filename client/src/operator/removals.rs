@@ -17,7 +17,6 @@ use crate::transport::endpoint::NodeChannel;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What a node states about its expired entries.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct RemovalProgress {
@@ -32,9 +31,10 @@ impl Client {
     ///
     /// # Errors
     /// Fails if no node answers.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn removal_progress(&self) -> Result<BTreeMap<u64, Option<RemovalProgress>>, Error> {
+    pub(crate) async fn removal_progress(
+        &self,
+    ) -> Result<BTreeMap<u64, Option<RemovalProgress>>, Error> {
         let endpoints = &self.inner.endpoints;
         let mut nodes = BTreeMap::new();
         let mut members = BTreeMap::new();

@@ -79,8 +79,7 @@ fn set_barrier(barrier: Barrier) {
 impl Client {
     /// Like [`Client::read_barrier`], but it appends nothing to a local ledger, whose one node seals all
     /// that it has.
-    #[doc(hidden)]
-    pub async fn await_committed(&self) -> Result<(), Error> {
+    pub(crate) async fn await_committed(&self) -> Result<(), Error> {
         if self.local_ledger().is_some() {
             return self.checkpoint(None).await.map(drop);
         }
@@ -90,10 +89,9 @@ impl Client {
     /// Makes everything recorded before this call visible to this client's later searches, which
     /// then skip lagging nodes. Appends a lookup and waits until it is sealed, which needs the right
     /// `read` or `audit`.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn read_barrier(&self) -> Result<(), Error> {
-        let sentinel = Fingerprint(sha3_256(candor_proto::READ_BARRIER));
+    pub(crate) async fn read_barrier(&self) -> Result<(), Error> {
+        let sentinel = Fingerprint(sha3_256(candor_proto::internal::READ_BARRIER));
         let barrier = BARRIER.try_with(Cell::get).unwrap_or_default();
         match barrier {
             Barrier::Passed => return Ok(()),

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use candor_ledger::batch_read::{self, RECORDS_MAX};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::{RequestId, Seq};
+use candor_ledger::internal::batch_read::{self, RECORDS_MAX};
 use candor_proto::record_v1 as wire;
 
 use super::find_content;

@@ -1,9 +1,9 @@
 //! Reads one content of a record, and verifies it.
 
-use candor_ledger::contents::export_request_id;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::{RequestId, Seq};
+use candor_ledger::internal::export_request_id;
 use candor_macros::compiled_once;
 use candor_proto::record_v1 as wire;
 
@@ -56,8 +56,7 @@ impl Client {
 
     /// Checks that this client's keys open a stored value, without asking a node. The value is an
     /// output, a record's own key, or a content of a record that has none.
-    #[doc(hidden)]
-    pub fn check_opens(&self, seq: Seq, stored: RecordContent) -> Result<(), Error> {
+    pub(crate) fn check_opens(&self, seq: Seq, stored: RecordContent) -> Result<(), Error> {
         match self.inner.open(seq, &stored.media_type, stored.value) {
             Ok(_)
             | Err(Error::NotOpened {

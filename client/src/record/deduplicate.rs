@@ -80,9 +80,11 @@ impl Deduplicator {
     }
 
     /// Like [`Deduplicator::find_duplicates`], for records that have passed the intake.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn find_parsed(&mut self, records: &[ParsedRecord]) -> Result<Vec<bool>, Error> {
+    pub(crate) async fn find_parsed(
+        &mut self,
+        records: &[ParsedRecord],
+    ) -> Result<Vec<bool>, Error> {
         // A shipped log line is one record, whichever release mapped its fields.
         let by_source = |record: &NewRecord| {
             let (_, kind) = group_key(record);
@@ -256,8 +258,7 @@ impl Client {
     }
 
     /// Like [`Client::is_recorded_in`], for a record that has passed the intake.
-    #[doc(hidden)]
-    pub fn is_parsed_recorded_in(&self, parsed: &ParsedRecord, entry: &Entry) -> bool {
+    pub(crate) fn is_parsed_recorded_in(&self, parsed: &ParsedRecord, entry: &Entry) -> bool {
         self.is_in_entry(parsed, entry, false)
     }
 

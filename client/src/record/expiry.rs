@@ -1,6 +1,6 @@
 //! Adds the records of an expiry.
 
-use candor_ledger::expiry::ExpiryRecord;
+use candor_ledger::internal::expiry::ExpiryRecord;
 use candor_macros::compiled_once;
 
 use crate::client::Client;
@@ -11,9 +11,8 @@ use crate::response::recorded::Recorded;
 
 impl Client {
     /// Adds a list, a declaration, a removal or a confirmation. Needs the right `write`, and a role.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn record_expiry(
+    pub(crate) async fn record_expiry(
         &self,
         record: &ExpiryRecord,
         options: ChangeOptions,

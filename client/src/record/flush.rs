@@ -73,15 +73,17 @@ impl Client {
     }
 
     /// Returns the number of nodes that the client knows by now.
-    #[doc(hidden)]
-    pub fn node_count(&self) -> usize {
+    pub(crate) fn node_count(&self) -> usize {
         self.inner.endpoints.len()
     }
 
     /// Reports a gateway's progress to one node, and returns the latest flush there.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn poll_flush(&self, node: usize, progress: FlushProgress) -> Result<u64, Error> {
+    pub(crate) async fn poll_flush(
+        &self,
+        node: usize,
+        progress: FlushProgress,
+    ) -> Result<u64, Error> {
         let channel = self.inner.endpoints.channel(node, crate::ATTEMPT_TIMEOUT);
         let mut gateways = channel.gateways();
         let sent = gateways.poll_flush(channel.request(progress));

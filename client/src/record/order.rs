@@ -15,7 +15,6 @@ use crate::response::recorded::Recorded;
 use crate::transport::batch::Round;
 
 /// Batches that enter the ledger in order. After one of them has failed, all later ones fail too.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct BatchSequence {
     last: Option<watch::Receiver<Stage>>,

@@ -5,6 +5,7 @@ use std::io::{self, Write as _};
 use std::sync::Mutex;
 
 use candor_ledger::digest::TaggedDigest;
+use candor_ledger::internal::TaggedDigestExt as _;
 use candor_records::privacy::PrivacyPolicy;
 use candor_records::schema::field;
 use candor_records::warnings::Warning;

@@ -7,7 +7,8 @@ use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::{DigestAlgorithm, TaggedDigest, sha3_256};
 use candor_ledger::entry::tenant::{self, Register};
 use candor_ledger::escape::escaped;
-use candor_ledger::fingerprint::{FieldError, name_problem};
+use candor_ledger::fingerprint::FieldError;
+use candor_ledger::internal::{FieldErrorExt as _, TaggedDigestExt as _, name_problem};
 use candor_macros::compiled_once;
 use candor_records::names;
 

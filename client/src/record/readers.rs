@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Body, Entry};
+use candor_ledger::internal::{batch_read, search_names};
 use candor_ledger::time::Micros;
-use candor_ledger::{batch_read, search_names};
 use candor_macros::compiled_once;
 
 use super::search::NextPage;
@@ -30,9 +30,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::find_records`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn readers(&self, trail: &AuditTrail) -> Result<Vec<Reader>, Error> {
+    pub(crate) async fn readers(&self, trail: &AuditTrail) -> Result<Vec<Reader>, Error> {
         let mut readers = BTreeMap::new();
         let mut add = |entry: &Entry| {
             let Some(how) = batch_read::how(entry) else {

@@ -37,9 +37,8 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Key`] if it does not. See [`Error`] for the rest.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn check_writing_key(&self) -> Result<(), Error> {
+    pub(crate) async fn check_writing_key(&self) -> Result<(), Error> {
         self.inner.ensure_writer()?;
         let state = self.inner.fetch_register(None).await?;
         // The first write registers the key.

@@ -29,9 +29,8 @@ impl Client {
     /// Returns the precedent of each record, or nothing if the caller may not read.
     ///
     /// New IDs cost one search, and no wait for a seal. `are_known` says that some are not new.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn find_precedents(
+    pub(crate) async fn find_precedents(
         &self,
         records: &[NewRecord],
         are_known: bool,

@@ -82,8 +82,7 @@ impl NewRecord {
     }
 
     /// Gives the true cause where a required field is missing only because it became erasable.
-    #[doc(hidden)]
-    pub fn explain_missing(&self, violations: &mut [candor_records::Violation]) {
+    pub(crate) fn explain_missing(&self, violations: &mut [candor_records::Violation]) {
         let role = candor_records::privacy::ERASABLE_FIELDS_ROLE;
         let content = self.contents.iter().find(|content| content.role == role);
         let erasable: serde_json::Value = content

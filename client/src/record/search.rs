@@ -5,10 +5,9 @@ use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::{name_problem, search_names};
 use candor_ledger::rules::{self, Index};
-use candor_ledger::search_names;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::audit_v1::Proof;
@@ -237,9 +236,8 @@ impl Client {
     }
 
     /// Like [`Client::find_before`], for the entries that occurred in a period, if one is given.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn find_in_period_before(
+    pub(crate) async fn find_in_period_before(
         &self,
         search: &Search,
         period: Option<RangeInclusive<Micros>>,
@@ -318,17 +316,15 @@ impl Client {
         })
     }
 
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn find_all(&self, search: &Search) -> Result<Vec<Recorded>, Error> {
+    pub(crate) async fn find_all(&self, search: &Search) -> Result<Vec<Recorded>, Error> {
         self.find_rest(NextPage::new(self.spelled_searches(search).await?))
             .await
     }
 
     /// Like [`Client::find_records`], but a decision ID stands only for its own case.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn find_in_case(&self, search: &Search) -> Result<SearchPage, Error> {
+    pub(crate) async fn find_in_case(&self, search: &Search) -> Result<SearchPage, Error> {
         self.find_more(&NextPage::new(self.spelled_searches(search).await?))
             .await
     }
@@ -447,9 +443,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn find_newest(
+    pub(crate) async fn find_newest(
         &self,
         searches: Vec<Search>,
         count: u32,

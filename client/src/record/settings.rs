@@ -1,6 +1,7 @@
 //! Reads and records the tenant's settings.
 
 use candor_ledger::canonical::{Object, Value};
+use candor_ledger::internal::ValueExt as _;
 use candor_ledger::rules::settings;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
@@ -14,8 +15,7 @@ use crate::response::recorded::Recorded;
 
 impl Client {
     /// Fetches the history of the tenant's settings.
-    #[doc(hidden)]
-    pub async fn settings(&self) -> Result<Settings, Error> {
+    pub(crate) async fn settings(&self) -> Result<Settings, Error> {
         match self.auditlog(&settings::subject().to_string()).await {
             Ok(trail) => Ok(Settings::of(trail.entries.iter().map(|event| &event.entry))),
             Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {
@@ -27,9 +27,8 @@ impl Client {
 
     /// Records a revision of a section, and waits until it is sealed. [`Self::settings`] then tells
     /// whether it took effect. Needs the same rights as [`Self::change_role`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn record_setting(
+    pub(crate) async fn record_setting(
         &self,
         section: Section,
         revision: u64,

@@ -5,6 +5,7 @@ use candor_ledger::canonical::Object;
 use candor_ledger::codec::{Malformed, Reader, Writer};
 use candor_ledger::entry::tenant::KEY_FIELD;
 use candor_ledger::entry::{Model, Subject};
+use candor_ledger::internal::ObjectExt as _;
 use candor_records::digests::Keyed;
 
 use super::conceal::{conceal, normalize_fields, write_requirements};
@@ -13,7 +14,6 @@ use crate::request::record::{NewContent, NewRecord};
 use crate::transport::register::{TenantState, WriteRequirements};
 
 /// What a client stores of one record. It holds for that client, and whatever the record's subject.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct StoredForm {
     /// The record after the policy, if that has changed it.
@@ -88,8 +88,7 @@ impl StoredForm {
 
 impl Client {
     /// Applies the privacy policy and pseudonyms, by the register as last fetched.
-    #[doc(hidden)]
-    pub fn stored_form(&self, record: &NewRecord) -> StoredForm {
+    pub(crate) fn stored_form(&self, record: &NewRecord) -> StoredForm {
         self.form_after_policy(record, record.with_policy(&self.privacy))
     }
 
@@ -113,8 +112,7 @@ impl Client {
     }
 
     /// Computes the pseudonyms of a record's form again if the register has changed.
-    #[doc(hidden)]
-    pub fn update_stored_form(&self, record: &NewRecord, form: &mut StoredForm) {
+    pub(crate) fn update_stored_form(&self, record: &NewRecord, form: &mut StoredForm) {
         let state = self.inner.register.known();
         form.fields = self.fields_under(record, form, &state);
         form.register = RegisterVersion::of(&state);
@@ -157,8 +155,7 @@ impl Client {
 
 impl NewRecord {
     /// Encodes the record for this process to read again. Personal data is in clear.
-    #[doc(hidden)]
-    pub fn write<'w>(&self, writer: &'w mut Writer) -> &'w mut Writer {
+    pub(crate) fn write<'w>(&self, writer: &'w mut Writer) -> &'w mut Writer {
         // Names are not in their stored spelling yet, so the subject's text may be invalid.
         match &self.subject {
             Subject::Decision(id) => writer.u8(0).text(id),
@@ -180,8 +177,7 @@ impl NewRecord {
     }
 
     /// Decodes what [`Self::write`] has written.
-    #[doc(hidden)]
-    pub fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let subject = match reader.u8()? {
             0 => Subject::Decision(reader.text()?),
             1 => Subject::Model(Model {

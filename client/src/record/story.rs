@@ -36,9 +36,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::story`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn story_after(&self, earlier: AuditTrail) -> Result<Story, Error> {
+    pub(crate) async fn story_after(&self, earlier: AuditTrail) -> Result<Story, Error> {
         let trail = self.extend_trail(earlier).await?;
         self.story_of(trail, false).await
     }

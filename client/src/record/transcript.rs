@@ -29,9 +29,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::story`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn read_transcript(
+    pub(crate) async fn read_transcript(
         &self,
         story: &mut Story,
         page: Option<Range<usize>>,

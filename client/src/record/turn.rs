@@ -64,8 +64,7 @@ impl LinkSecret<'_> {
 
 impl Client {
     /// Returns the secret under which this client links.
-    #[doc(hidden)]
-    pub fn link_secret(&self) -> LinkSecret<'_> {
+    pub(crate) fn link_secret(&self) -> LinkSecret<'_> {
         LinkSecret {
             client: self,
             key: self.inner.tenant_key.as_deref(),
@@ -73,8 +72,7 @@ impl Client {
     }
 
     /// Returns those of the ring's earlier keys, newest first.
-    #[doc(hidden)]
-    pub fn earlier_link_secrets(&self) -> impl Iterator<Item = LinkSecret<'_>> {
+    pub(crate) fn earlier_link_secrets(&self) -> impl Iterator<Item = LinkSecret<'_>> {
         let keys = self.key_ring().map(KeyRing::keys).unwrap_or_default();
         keys.iter().rev().skip(1).map(|key| LinkSecret {
             client: self,
@@ -83,27 +81,23 @@ impl Client {
     }
 
     /// See [`LinkSecret::digest`].
-    #[doc(hidden)]
-    pub fn link_digest(&self, parts: &[&[u8]]) -> String {
+    pub(crate) fn link_digest(&self, parts: &[&[u8]]) -> String {
         self.link_secret().digest(parts)
     }
 
     /// See [`LinkSecret::key`].
-    #[doc(hidden)]
-    pub fn link_key(&self, parts: &[&[u8]]) -> String {
+    pub(crate) fn link_key(&self, parts: &[&[u8]]) -> String {
         self.link_secret().key(parts)
     }
 
     /// Whether the ledger is known to be too old for a record with several persons.
-    #[doc(hidden)]
-    pub fn is_limited_to_one_person(&self) -> bool {
+    pub(crate) fn is_limited_to_one_person(&self) -> bool {
         let state = self.inner.register.fetched();
         state.is_some_and(|state| !state.can_register())
     }
 
     /// See [`LinkSecret::session_key`].
-    #[doc(hidden)]
-    pub fn session_key(&self, session: &str) -> String {
+    pub(crate) fn session_key(&self, session: &str) -> String {
         self.link_secret().session_key(session)
     }
 

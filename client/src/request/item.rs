@@ -88,9 +88,8 @@ impl SetItem {
     }
 
     /// Sets whether the output replaces another one that is cached.
-    #[doc(hidden)]
     #[must_use]
-    pub fn with_refresh(self, is_refresh: bool) -> Self {
+    pub(crate) fn with_refresh(self, is_refresh: bool) -> Self {
         Self { is_refresh, ..self }
     }
 
@@ -100,8 +99,7 @@ impl SetItem {
     ///
     /// # Errors
     /// [`FieldError`] names the invalid field.
-    #[doc(hidden)]
-    pub fn unless_revoked(mut self, fields: &impl Fields) -> Result<Self, FieldError> {
+    pub(crate) fn unless_revoked(mut self, fields: &impl Fields) -> Result<Self, FieldError> {
         let fields = fields.to_fingerprint_fields()?;
         self.guards.extend(forms::others(&fields));
         self.guards.push(fields);
@@ -109,9 +107,8 @@ impl SetItem {
     }
 
     /// Keeps the output out of the cache while one of these results is revoked.
-    #[doc(hidden)]
     #[must_use]
-    pub fn unless_any_revoked(self, guarding_results: Vec<Fingerprint>) -> Self {
+    pub(crate) fn unless_any_revoked(self, guarding_results: Vec<Fingerprint>) -> Self {
         Self {
             guarding_results,
             ..self

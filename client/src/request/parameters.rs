@@ -34,8 +34,7 @@ impl Parameters {
     }
 
     /// Keeps the parameters whose names pass a test.
-    #[doc(hidden)]
-    pub fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
+    pub(crate) fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
         let kept = self.0.iter().filter(|(name, _)| is_kept(name));
         let kept = kept.map(|(name, value)| (name.to_owned(), value.clone()));
         self.0 = kept.collect();

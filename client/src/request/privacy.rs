@@ -12,12 +12,13 @@ use std::sync::{Arc, OnceLock};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use candor_ledger::contents::cipher::{self, ValueKey};
-use candor_ledger::contents::output;
 use candor_ledger::digest::{DigestAlgorithm, TaggedDigest, sha3_256};
 use candor_ledger::entry::SemanticMatch;
 use candor_ledger::entry::tenant::{self, ENCRYPTED_MEDIA_TYPE as MEDIA_TYPE};
 use candor_ledger::fingerprint::{ExactFields, FieldError, FingerprintFields, ResultOnlyFields};
+use candor_ledger::internal::FieldErrorExt as _;
+use candor_ledger::internal::cipher::{self, ValueKey};
+use candor_ledger::internal::output;
 use hmac::{KeyInit as _, Mac as _, SimpleHmac};
 use sha3::Sha3_256;
 use zeroize::Zeroizing;

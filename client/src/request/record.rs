@@ -6,13 +6,12 @@ use bytes::Bytes;
 use candor_ledger::canonical::{self, Object, Value};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::fingerprint::FieldError;
+use candor_ledger::internal::search_names;
 use candor_ledger::rules::{Index, model_name, names};
-use candor_ledger::search_names;
 use candor_records::intake::{self, Intake};
 use candor_records::json::{Exact, ExactMembers, parse_fields};
 pub(crate) use candor_records::packing::KEY_ROLE;
-use candor_records::privacy::intake_policy;
-use candor_records::privacy::{ERASABLE_FIELDS_ROLE, PrivacyPolicy};
+use candor_records::privacy::{ERASABLE_FIELDS_ROLE, PrivacyPolicy, intake_policy};
 use candor_records::schema::RecordFields;
 use candor_records::{MappedRecord, schema_of};
 use serde::de::IgnoredAny;
@@ -188,9 +187,8 @@ impl NewRecord {
     }
 
     /// Returns the record as release 0.2.0 built it from the same call, to recognise a repeat.
-    #[doc(hidden)]
     #[must_use]
-    pub fn as_released(&self) -> Self {
+    pub(crate) fn as_released(&self) -> Self {
         let mut intake = self.resume_intake();
         let mut record = self.without_originals();
         intake.resume_erasable(record.take_erasable_fields());
@@ -206,9 +204,8 @@ impl NewRecord {
     }
 
     /// Moves fields between the entry and the erasable content, as a client's policy demands.
-    #[doc(hidden)]
     #[must_use]
-    pub fn with_policy(&self, policy: &PrivacyPolicy) -> Self {
+    pub(crate) fn with_policy(&self, policy: &PrivacyPolicy) -> Self {
         let mut intake = self.resume_intake();
         let mut record = self.without_originals();
         if !self.is_changed_by(&intake, policy) {

@@ -70,8 +70,7 @@ impl Story {
     ///
     /// # Errors
     /// [`PageError::Evidence`].
-    #[doc(hidden)]
-    pub fn page_with_transcript(
+    pub(crate) fn page_with_transcript(
         &self,
         evidence: &EvidenceFile,
         transcript: &Transcript,

@@ -2,13 +2,13 @@
 
 use std::fmt;
 
-use candor_ledger::contents::is_export;
 use candor_ledger::entry::{
     Body, Entry, MemberChange, MissReason, Op, RecordAdd, Refusal, Subject, SubjectState,
-    SupersedeBy, Verdict, without_repeated_lookups,
+    SupersedeBy, Verdict,
 };
 use candor_ledger::escape::{Escaped, escaped};
 use candor_ledger::fingerprint::FingerprintFields;
+use candor_ledger::internal::{is_export, without_repeated_lookups};
 use candor_ledger::time::Micros;
 
 use crate::request::record::KEY_ROLE;

@@ -47,8 +47,7 @@ impl Story {
     }
 
     /// Returns the lifecycle records of the models, without the tenant's roles.
-    #[doc(hidden)]
-    pub fn model_events(&self) -> impl Iterator<Item = &Recorded> {
+    pub(crate) fn model_events(&self) -> impl Iterator<Item = &Recorded> {
         self.models
             .iter()
             .filter(|event| Record::of(&event.entry).is_some())
@@ -113,8 +112,7 @@ impl Story {
     }
 
     /// Returns the entries, oldest first.
-    #[doc(hidden)]
-    pub fn entries(&self) -> Vec<&Entry> {
+    pub(crate) fn entries(&self) -> Vec<&Entry> {
         self.trail
             .entries
             .iter()
@@ -123,8 +121,7 @@ impl Story {
     }
 
     /// Returns the conversation in the contents that were read.
-    #[doc(hidden)]
-    pub fn transcript(&self) -> Transcript {
+    pub(crate) fn transcript(&self) -> Transcript {
         let mut builder = Builder::new(&self.entries());
         for record in builder.records() {
             let mut contents = Vec::new();
@@ -163,8 +160,7 @@ impl Story {
 
     /// Returns the timeline as text. With `shows_raw`, its steps also have the contents that the
     /// transcript was made from.
-    #[doc(hidden)]
-    pub fn text_with(&self, transcript: &Transcript, shows_raw: bool) -> String {
+    pub(crate) fn text_with(&self, transcript: &Transcript, shows_raw: bool) -> String {
         fmt::from_fn(|f| self.write_text(f, transcript, shows_raw)).to_string()
     }
 

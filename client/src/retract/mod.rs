@@ -138,9 +138,8 @@ impl Client {
     }
 
     /// Returns all results of each search, newest first, with few calls.
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn find_each(&self, searches: &[Search]) -> Result<Vec<Vec<Recorded>>, Error> {
+    pub(crate) async fn find_each(&self, searches: &[Search]) -> Result<Vec<Vec<Recorded>>, Error> {
         let mut results = Vec::with_capacity(searches.len());
         for searches in searches.chunks(SEARCHES_MAX) {
             let pages = self.start_searches(searches).await?.into_iter();

@@ -59,9 +59,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::add_records`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn note_repeats(&self, run: &str, entries: &[u64]) -> Result<(), Error> {
+    pub(crate) async fn note_repeats(&self, run: &str, entries: &[u64]) -> Result<(), Error> {
         for entries in entries.chunks(LISTED_MAX) {
             self.add_note(json!({ field::CANDOR_RUN.name(): run, REPEATS: entries }))
                 .await?;

@@ -7,6 +7,7 @@ use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::FieldErrorExt as _;
 use candor_records::inventory::Inventory;
 use candor_records::view::Record;
 
@@ -155,8 +156,7 @@ impl CandidateReview {
     }
 
     /// Like [`Self::new`], for typed lists. One of them may have `all`, for those that neither names.
-    #[doc(hidden)]
-    pub fn parse(include: &[String], exclude: &[String]) -> Result<Self, FieldError> {
+    pub(crate) fn parse(include: &[String], exclude: &[String]) -> Result<Self, FieldError> {
         let is_all = |text: &String| text.trim() == "all";
         let entries = |field, list: &[String]| -> Result<Vec<_>, _> {
             let parse = |text: &String| {
@@ -190,8 +190,7 @@ impl CandidateReview {
     }
 
     /// Returns whether a candidate is the person's, if that was decided.
-    #[doc(hidden)]
-    pub fn includes(&self, candidate: &Candidate) -> Option<bool> {
+    pub(crate) fn includes(&self, candidate: &Candidate) -> Option<bool> {
         if self.included.contains(&candidate.entry) {
             return Some(true);
         }

@@ -8,10 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Entry, Subject, tenant};
-use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::{name_problem, search_names};
 use candor_ledger::rules::id_name;
-use candor_ledger::search_names;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::action::{Link, Observer};
@@ -128,8 +127,7 @@ impl CaseSet {
     }
 
     /// Checks that the set fits a file that can have only one case.
-    #[doc(hidden)]
-    pub fn ensure_single(&self) -> Result<(), Error> {
+    pub(crate) fn ensure_single(&self) -> Result<(), Error> {
         let members = self.members.iter();
         let exported = members.filter(|member| Verb::Evidence.rule(member.route) != Rule::List);
         if exported.count() > 1 {
@@ -445,9 +443,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::auditlog`] and [`CaseSet::ensure_one_party`].
-    #[doc(hidden)]
     #[compiled_once]
-    pub async fn case_trail(&self, subject: &Subject) -> Result<AuditTrail, Error> {
+    pub(crate) async fn case_trail(&self, subject: &Subject) -> Result<AuditTrail, Error> {
         let trail = self.auditlog(&subject.to_string()).await;
         let is_unknown = match &trail {
             Ok(trail) => trail.entries.iter().all(|event| {
@@ -468,8 +465,7 @@ impl Client {
     }
 
     /// Like [`Client::cases`], and empty for a subject that is no decision.
-    #[doc(hidden)]
-    pub async fn cases_of(&self, subject: &Subject) -> Result<CaseSet, Error> {
+    pub(crate) async fn cases_of(&self, subject: &Subject) -> Result<CaseSet, Error> {
         match subject {
             Subject::Decision(id) => self.cases(id).await,
             _ => Ok(CaseSet::default()),

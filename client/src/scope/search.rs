@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use candor_ledger::search_names;
+use candor_ledger::internal::search_names;
 
 use super::policy::{Link, Rule, Verb};
 use crate::client::Client;

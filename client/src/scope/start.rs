@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use candor_ledger::entry::{Body, Subject, tenant};
-use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::name_problem;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_records::lineage::{Follow, Lineage};

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Entry, Subject};
-use candor_ledger::fingerprint::name_problem;
+use candor_ledger::internal::name_problem;
 use candor_macros::compiled_once;
 use candor_records::action::is_shareable_session;
 use candor_records::names;

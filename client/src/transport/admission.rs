@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use candor_ledger::entry::tenant::{self, Register};
 use candor_ledger::fingerprint::FieldError;
+use candor_ledger::internal::FieldErrorExt as _;
 use candor_macros::compiled_once;
 use candor_proto::record_v1::{GetRegisterRequest, GetRegisterResponse};
 use tokio::time::Instant;

@@ -13,6 +13,7 @@ use std::time::Duration;
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
+use candor_proto::internal::BACKUP_BEHIND;
 use candor_proto::{Effect, ErrorCode, error_domain, error_metadata, header};
 use tokio::time::Instant;
 use tonic::{Code, Response, Status};
@@ -124,9 +125,7 @@ impl Inner {
                 Ok(Ok(response)) => {
                     let leader = leader_address(&response);
                     if kind == CallKind::Change {
-                        self.observe_backup(
-                            response.metadata().contains_key(header::BACKUP_BEHIND),
-                        );
+                        self.observe_backup(response.metadata().contains_key(BACKUP_BEHIND));
                     }
                     match verify(channel.clone(), id, response.into_inner()).await {
                         Ok(value) => {
@@ -621,7 +620,6 @@ impl<'a> Attempts<'a> {
 
 /// The failure after which a call gave up. The released variants of [`Error`] hold it only as the
 /// text that `AttemptError` displays.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct LastFailure<'a>(&'a str);
 
@@ -641,8 +639,7 @@ impl LastFailure<'_> {
 
 impl Error {
     /// Returns the last failure of a call that gave up retrying.
-    #[doc(hidden)]
-    pub fn last_failure(&self) -> Option<LastFailure<'_>> {
+    pub(crate) fn last_failure(&self) -> Option<LastFailure<'_>> {
         match self {
             Self::Unavailable { last } | Self::OutcomeUnknown { last, .. } => {
                 Some(LastFailure(last))

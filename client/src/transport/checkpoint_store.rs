@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::ids::TreeSize;
+use candor_ledger::internal::recovery::abandoned_from;
 use candor_ledger::note::Note;
-use candor_ledger::recovery::abandoned_from;
 use candor_ledger::text;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::NodeHash;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use candor_client::{Error, ErrorCode, GetOptions, LastFailure, Unproven};
+use candor_client::internal::{ErrorExt as _, LastFailure};
+use candor_client::{Error, ErrorCode, GetOptions, Unproven};
 use candor_ledger::ids::TreeSize;
 use candor_proto::error_metadata;
 use candor_test_support::mock::{self, MockCluster, lock};

@@ -13,6 +13,7 @@ use candor_verify::ids::Seq;
 use candor_verify::index::{
     ExpectedIndex, IndexEvidence, Name, is_index_evidence, verify_index_evidence,
 };
+use candor_verify::internal::{ReportExt as _, TaggedDigestExt as _};
 use candor_verify::policy::{POLICY_LEN_MAX, Policy};
 use candor_verify::text;
 use candor_verify::verify::{ExpectedEvidence, Judgement, Report};

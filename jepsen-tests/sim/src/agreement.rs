@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use candor_jepsen::recording::complete_lines;
-use candor_ledger::expiry::{Stub, hashes_of};
+use candor_ledger::internal::expiry::{Stub, hashes_of};
 use candor_node::env::sim::SimDisk;
 use candor_node::env::{Disk as _, DiskFile as _, OpenMode};
 

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
+use candor_client::internal::ErrorExt as _;
 use candor_client::{Client, SetOptions};
 use candor_ledger::policy::Policy;
 use candor_node::data::wal::EXIT_DISK;

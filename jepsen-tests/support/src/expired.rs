@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use candor_ledger::canonical::{self, Object, Value};
 use candor_ledger::entry::{Body, Entry, RecordAdd, RulesChange, Subject};
-use candor_ledger::expiry::{
+use candor_ledger::ids::Seq;
+use candor_ledger::internal::ValueExt as _;
+use candor_ledger::internal::expiry::{
     Count, Declared, Expiring, ExpiryRecord, Positions, Stub, Totals, UNJUDGED, to_request,
 };
-use candor_ledger::ids::Seq;
 use candor_ledger::rules::{AddRecord, Operation, RULES_V5, Request, settings};
 
 use crate::indexed;

@@ -14,9 +14,9 @@ use candor_ledger::entry::{
     Nonce, Params, ReadHit, RecordAdd, Revocation, RulesChange, Seal, Subject, Verdict, Write,
 };
 use candor_ledger::evidence::{Evidence, EvidenceBuilder};
-use candor_ledger::expiry::leaf_of;
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields};
 use candor_ledger::ids::{NodeId, RequestId, Seq, TreeSize};
+use candor_ledger::internal::expiry::leaf_of;
 use candor_ledger::note::NoteSignature;
 use candor_ledger::policy::Policy;
 use candor_ledger::rules::{AddRecord, EraseValue, Operation, RULES_V2, Request, Revoke, Set};

@@ -6,12 +6,13 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use candor_client::RangeItem;
+use candor_client::internal::RangeReaderExt as _;
 use candor_jepsen::expiry::{
     ACTORS, Access, EXPIRING, Expirer, REUSED, RIGHTS, SHARED_OUTPUT, TENANT,
 };
 use candor_jepsen::harness::{Cluster, Setup};
-use candor_ledger::expiry::{ExpiryRecord, Removal, Stub, Totals, leaf_of};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::{ExpiryRecord, Removal, Stub, Totals, leaf_of};
 use candor_ledger::time::Micros;
 use candor_proto::audit_v1::audit_service_client::AuditServiceClient;
 use candor_proto::audit_v1::{ListRangeRequest, range_item};

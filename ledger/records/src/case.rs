@@ -62,13 +62,11 @@ impl<'e> Case<'e> {
     }
 
     /// Decides which trials took effect by another revision's rules.
-    #[doc(hidden)]
     pub fn set_without_effect(&mut self, records: BTreeSet<Seq>) {
         self.without_effect = records.into();
     }
 
     /// Returns the records from `shadow` or `staging` that took no effect. They decide nothing.
-    #[doc(hidden)]
     pub fn without_effect(&self) -> &BTreeSet<Seq> {
         self.without_effect.get_or_init(|| {
             let records: Vec<_> = self.records().collect();
@@ -77,7 +75,6 @@ impl<'e> Case<'e> {
     }
 
     /// Returns the [records](Self::records), except for those [without effect](Self::without_effect).
-    #[doc(hidden)]
     pub fn effective_records(&self) -> impl DoubleEndedIterator<Item = Record<'e>> {
         let without_effect = self.without_effect();
         self.records()
@@ -85,7 +82,6 @@ impl<'e> Case<'e> {
     }
 
     /// Returns whether the case has decisions or model calls, and all are from `shadow` or `staging`.
-    #[doc(hidden)]
     pub fn is_trial(&self) -> bool {
         if self.revision.has(Rule::TrialsStayTrials) {
             return trials::stand_alone(self.records());
@@ -117,7 +113,6 @@ impl<'e> Case<'e> {
     }
 
     /// Returns the decisions that only repeat an earlier one, each with the one that counts.
-    #[doc(hidden)]
     pub fn repeats(&self) -> BTreeMap<Seq, Seq> {
         if self.revision.has(Rule::RepeatsKeepReviews) {
             return self.refiled();

@@ -9,6 +9,7 @@ use std::ops::Range;
 use candor_ledger::contents::Contents;
 use candor_ledger::entry::Entry;
 use candor_ledger::evidence::EvidenceFile;
+use candor_ledger::internal::ContentsExt as _;
 use memchr::{memchr3, memmem};
 
 /// Takes the place of a credential.

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use candor_ledger::entry::{Body, Entry, Subject};
-use candor_ledger::expiry::{CACHED, Count, REQUESTS, UNJUDGED};
-use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::Event;
+use candor_ledger::internal::expiry::{CACHED, Count, REQUESTS, UNJUDGED};
+use candor_ledger::internal::name_problem;
 use candor_ledger::rules::{erasure_request, model_of, roles};
 use candor_ledger::time::Micros;
 

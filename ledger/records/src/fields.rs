@@ -190,7 +190,6 @@ pub fn is_subject_column(name: &str) -> bool {
 }
 
 /// Returns the field that an import takes a column for, or else the column's own name.
-#[doc(hidden)]
 pub fn column_field(name: &str) -> &str {
     lookup(name).map_or(name, |found| found.field)
 }

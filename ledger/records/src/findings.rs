@@ -21,7 +21,6 @@ use crate::view::Record;
 
 mod cause;
 
-#[doc(hidden)]
 pub use cause::{Cause, UNVERSIONED};
 
 /// The kind of the records.
@@ -34,7 +33,6 @@ pub const DECISION: &str = "console-findings";
 pub const NOTE_ROLE: &str = "note";
 
 /// The start of the basis of [`Action::Raise`]. A digest of the analysis follows.
-#[doc(hidden)]
 pub const FAILED_PREFIX: &str = "failed-";
 
 /// The cause of a finding.
@@ -286,7 +284,6 @@ impl Step {
     }
 
     /// Returns whether the step's author saw the facts with this basis.
-    #[doc(hidden)]
     pub fn covers(&self, basis: &str) -> bool {
         match (cause::parse_basis(&self.basis), cause::parse_basis(basis)) {
             // No step covers what came after it, whatever it states.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_ledger::owned::provisional_id;
+use candor_ledger::internal::owned::provisional_id;
 use candor_ledger::time::Micros;
 
 use crate::packing::{Dependencies, KEY_ROLE};

@@ -15,7 +15,6 @@ use crate::number;
 
 mod exact;
 
-#[doc(hidden)]
 pub use exact::{Exact, ExactMembers};
 
 /// Parses JSON. Fractions and large integers become decimal text, with every digit. Python's `NaN`
@@ -61,7 +60,6 @@ fn is_respelled(token: &str) -> bool {
 ///
 /// # Errors
 /// The message continues a sentence that begins with the record.
-#[doc(hidden)]
 pub fn parse_fields(text: &str) -> Result<ExactMembers, String> {
     match Exact::parse_strictly(text) {
         Ok(Exact::Object(fields)) => Ok(fields),
@@ -89,7 +87,6 @@ pub fn from_canonical(fields: &canonical::Object) -> Map<String, Value> {
 
 /// Reads a record's erasable fields into the type of its permanent ones, so that one reader serves
 /// both. They are stored as given, which the ledger's parser may refuse: a fraction becomes text.
-#[doc(hidden)]
 pub fn parse_erasable_fields(content: &[u8]) -> Option<canonical::Value> {
     let text = std::str::from_utf8(content).ok()?;
     Some(canonical_with_nulls(&parse(text).ok()?))

@@ -96,7 +96,6 @@ impl<'e> Record<'e> {
     }
 
     /// Like [`Self::model`], under the rules of a given revision.
-    #[doc(hidden)]
     pub fn model_under(self, revision: Revision) -> Option<ModelIdentity<'e>> {
         let name = self.get(field::MODEL)?;
         let stated = self.get(field::MODEL_VERSION);
@@ -110,7 +109,6 @@ impl<'e> Record<'e> {
     }
 
     /// Returns the names under which the record's model can be approved.
-    #[doc(hidden)]
     pub fn model_spellings(self, revision: Revision) -> Vec<VersionedName<'e>> {
         self.model_under(revision)
             .map(ModelIdentity::spellings)
@@ -119,7 +117,6 @@ impl<'e> Record<'e> {
 
     /// Returns the models that had a share in a call besides the one that ended it, such as an
     /// advisor, or one that a fallback replaced.
-    #[doc(hidden)]
     pub fn further_models(self, revision: Revision) -> Vec<ModelIdentity<'e>> {
         if revision < Revision::V5 {
             return Vec::new();
@@ -151,7 +148,6 @@ impl<'e> Record<'e> {
     }
 
     /// Returns the model versions whose lifecycles bear on the record.
-    #[doc(hidden)]
     pub fn all_model_spellings(self, revision: Revision) -> Vec<VersionedName<'e>> {
         let mut spellings = self.model_spellings(revision);
         for model in self.further_models(revision) {

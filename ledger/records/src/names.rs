@@ -8,7 +8,7 @@ use candor_ledger::canonical::Object;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Model, Subject};
 use candor_ledger::escape::escaped;
-use candor_ledger::fingerprint::name_problem;
+use candor_ledger::internal::name_problem;
 use icu_normalizer::ComposingNormalizerBorrowed;
 use serde_json::{Map, Value};
 
@@ -64,14 +64,13 @@ pub fn name(typed: &str) -> String {
 /// Encodes a name for the ledger, which allows only printable ASCII without spaces. Any other name
 /// is percent-encoded: `my model` becomes `my%20model`.
 pub fn encode_name(name: &str) -> String {
-    candor_ledger::expiry::encode_name(name)
+    candor_ledger::internal::expiry::encode_name(name)
 }
 
 /// Checks that the ledger can store a name or a reason, and that it reads back as typed.
 ///
 /// # Errors
 /// The message continues a sentence that begins with the name.
-#[doc(hidden)]
 pub fn check(typed: &str) -> Result<(), String> {
     if !is_printable(&normalise(typed)) {
         return Err("contains a line break or an invisible character".to_owned());
@@ -89,7 +88,6 @@ pub fn check(typed: &str) -> Result<(), String> {
 
 /// Returns a stored name as it was typed: `my%20model` becomes `my model`. [`name`] turns the result
 /// back into `stored`, so two names never look alike.
-#[doc(hidden)]
 pub fn display(stored: &str) -> Cow<'_, str> {
     // The escapes in a URL are its own.
     if !stored.contains('%') || stored.contains("://") {
@@ -103,7 +101,6 @@ pub fn display(stored: &str) -> Cow<'_, str> {
 }
 
 /// Returns a subject with a model's name and version as they were typed.
-#[doc(hidden)]
 pub fn display_subject(subject: &Subject) -> String {
     let Subject::Model(model) = subject else {
         return subject.to_string();
@@ -117,7 +114,6 @@ pub fn display_subject(subject: &Subject) -> String {
 }
 
 /// Returns a record's permanent fields, with the names as they were typed.
-#[doc(hidden)]
 pub fn display_fields(kind: &str, stored: &Object) -> Map<String, Value> {
     let mut fields = json::from_canonical(stored);
     for (field, value) in &mut fields {

@@ -23,7 +23,6 @@ use crate::{digests, turn};
 
 mod added;
 
-#[doc(hidden)]
 pub use added::{is_added_field, is_added_to_any_kind};
 
 /// The role of the content that holds the IDs of a call's persons, as a JSON array.

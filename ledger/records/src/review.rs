@@ -103,14 +103,12 @@ impl<'e> Review<'e> {
     }
 
     /// Returns whether the review replaces the result that stood, by its own [`Self::result`].
-    #[doc(hidden)]
     pub fn sets_result(&self) -> bool {
         self.is_override() || self.after.is_some()
     }
 
     /// Returns the result that the reviewer put in place. One who stops or undoes a decision and
     /// repeats its prediction only names what was set aside.
-    #[doc(hidden)]
     pub fn result(&self) -> Option<Label<'e>> {
         let sets_aside = self.is_override() && self.action != Some(ReviewAction::Override);
         if sets_aside && self.after == self.before {

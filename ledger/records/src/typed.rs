@@ -105,7 +105,6 @@ pub fn check(fields: &Map<String, Value>) -> Result<(), String> {
 
 /// Returns the reserved or person field that an error of [`parse`] or [`check`] is about. Their
 /// messages quote its name in backticks, whatever their wording.
-#[doc(hidden)]
 pub fn rejected_field(problem: &str) -> Option<&'static str> {
     // `person` comes last, because the message for a reserved field mentions it too.
     [KEY_FIELD, PERSONS_FIELD, persons::FIELD]

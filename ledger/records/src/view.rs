@@ -57,11 +57,9 @@ impl Revision {
 pub const ERASABLE_FIELDS_ROLE: &str = "texts";
 
 /// The environments in which a model is only tried out, in lower case.
-#[doc(hidden)]
 pub const TRIAL_ENVIRONMENTS: [&str; 2] = ["shadow", "staging"];
 
 /// Returns whether an `environment` is one of [`TRIAL_ENVIRONMENTS`], in any letter case.
-#[doc(hidden)]
 pub fn is_trial_environment(environment: &str) -> bool {
     let mut names = TRIAL_ENVIRONMENTS.iter();
     names.any(|name| name.eq_ignore_ascii_case(environment))
@@ -102,14 +100,12 @@ impl<'e> Record<'e> {
     }
 
     /// Returns whether its writer labelled it `shadow` or `staging`.
-    #[doc(hidden)]
     pub fn is_trial(self) -> bool {
         self.get(field::ENVIRONMENT)
             .is_some_and(is_trial_environment)
     }
 
     /// Returns whether a field of the schema was recorded, but with a value that is erasable.
-    #[doc(hidden)]
     pub fn has_erasable(self, name: &str) -> bool {
         let names = self.get(field::CANDOR_ERASABLE).unwrap_or_default();
         self.body.content.contains_key(ERASABLE_FIELDS_ROLE)
@@ -118,7 +114,6 @@ impl<'e> Record<'e> {
 
     /// Returns whether the record is a model call that failed before any model answered, such as
     /// one that hit a rate limit. Any trace of an answer outweighs the status that it states.
-    #[doc(hidden)]
     pub fn is_unanswered(self) -> bool {
         let has_failed = matches!(
             self.get(field::STATUS),

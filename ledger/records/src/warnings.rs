@@ -8,7 +8,6 @@ use crate::personal::{is_personal_name, is_personal_text};
 use crate::schemas::schema_of;
 
 /// The words by which a warning or a mapper's note says that a time had no offset.
-#[doc(hidden)]
 pub const NO_ZONE: &str = "has no time zone and is read as UTC";
 
 /// Ordinary names that happen to be one letter from a schema's field.
@@ -19,7 +18,6 @@ const ORDINARY: [&str; 24] = [
 ];
 
 /// A warning of the intake. Unstable.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
     /// The message. It contains no value, because it ends up in logs.

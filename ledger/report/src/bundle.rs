@@ -8,7 +8,7 @@ use candor_ledger::evidence::EVIDENCE_LEN_MAX;
 use candor_ledger::export::parse_hidden;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{Excerpt, LEAF_LEN, Leaf, RunProof, Slice};
-use candor_ledger::text::{base64, parse_base64};
+use candor_ledger::internal::{base64, parse_base64};
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
 use candor_records::names;
 use candor_records::transcript::{Block, Transcript};
@@ -73,11 +73,9 @@ pub struct Bundle {
     pub approvers: Option<BTreeSet<String>>,
     /// From layout 4 on, the earlier such lists, each with the entry that replaced it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[doc(hidden)]
     pub former_approvers: Vec<(u64, Option<BTreeSet<String>>)>,
     /// The sums over the cases of its case file, if it has one. The spans then have only examples.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub figures: Option<Figures>,
     /// The parts that were left out on purpose.
     pub withheld: Withheld,
@@ -237,7 +235,6 @@ pub struct Unverified {
     /// Contents of records that the file does not prove.
     pub contents: Vec<Content>,
     /// The conversations by decision ID, in layout 3.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub transcripts: BTreeMap<String, Transcript>,
     /// The parts of conversations that the file does not prove, from layout 4 on.
@@ -426,7 +423,6 @@ impl Bundle {
     }
 
     /// Returns whether its cases are in a file beside it.
-    #[doc(hidden)]
     pub fn has_case_file(&self) -> bool {
         self.figures.is_some()
     }
@@ -490,13 +486,11 @@ impl Bundle {
     }
 
     /// Returns the lines of all spans: entries, and the hashes of hidden ones. Nothing is verified.
-    #[doc(hidden)]
     pub fn lines(&self) -> impl Iterator<Item = &String> {
         self.spans.iter().flat_map(|span| &span.lines)
     }
 
     /// Returns whether it has contents of records, proved or not.
-    #[doc(hidden)]
     pub fn has_contents(&self) -> bool {
         let stated = &self.unverified;
         !(self.contents.is_empty()
@@ -506,7 +500,6 @@ impl Bundle {
     }
 
     /// Adds the contents of a case that is shown in detail.
-    #[doc(hidden)]
     pub fn add_contents(&mut self, records: Vec<DisclosedRecord>, stated: StatedTexts) {
         self.contents
             .extend(records.into_iter().map(PackedRecord::from));

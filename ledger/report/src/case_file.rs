@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::contents::Contents;
 use candor_ledger::ids::Seq;
-use candor_ledger::text::without_bom;
+use candor_ledger::internal::clock::EntryDate;
+use candor_ledger::internal::without_bom;
 use candor_ledger::time::Micros;
-use candor_ledger::verify::clock::EntryDate;
 use candor_ledger::verify::{Fault, Finding};
 use candor_records::findings::violations;
 use candor_records::mandate::Rating;

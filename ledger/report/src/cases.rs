@@ -7,9 +7,10 @@ use std::ops::RangeInclusive;
 use candor_ledger::entry::{Body, Entry, Model, Subject, tenant};
 use candor_ledger::ids::Seq;
 use candor_ledger::index::Event;
+use candor_ledger::internal::quoted;
 use candor_ledger::rules::roles::{self, Role, Roles};
 use candor_ledger::time::Micros;
-use candor_ledger::verify::{Fault, Finding, quoted};
+use candor_ledger::verify::{Fault, Finding};
 use candor_records::case::Case as FoldedCase;
 use candor_records::findings::Step;
 use candor_records::label::Label;
@@ -118,7 +119,6 @@ impl ModelName {
     }
 
     /// Returns each name of a record's model, starting with the one to show.
-    #[doc(hidden)]
     pub fn spellings(record: Record<'_>, revision: Revision) -> Vec<Self> {
         let to_owned = |(name, version): (&str, Option<&str>)| Self {
             name: name.to_owned(),
@@ -141,7 +141,6 @@ impl ModelName {
     }
 
     /// Returns the name that covers all versions.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_version(self) -> Self {
         Self {

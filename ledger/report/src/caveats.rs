@@ -1,4 +1,4 @@
-//! The limits that only a summary states. `candor_ledger::verify::caveat` has those of verdicts.
+//! The limits that only a summary states. `candor_ledger::internal::caveat` has those of verdicts.
 
 /// Ends the list of those who recomputed an index, here and in `candor-verify`.
 pub(crate) const OWN_REPLAY: &str = "your own replay of the ledger";

@@ -12,9 +12,8 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{
-    By, Group, LEAF_LEN, Leaf, Name, ProvedExpiries, Selector, starts_rules_4,
-};
+use candor_ledger::index::{By, Group, LEAF_LEN, Leaf, Name, Selector, starts_rules_4};
+use candor_ledger::internal::ProvedExpiries;
 use candor_ledger::rules::roles;
 use candor_ledger::verify::Finding;
 use candor_records::view::Revision;

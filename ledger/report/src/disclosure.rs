@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use candor_ledger::contents::{Contents, DisclosedRecord};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::ContentsExt as _;
 use candor_ledger::verify::Finding;
 use candor_records::view::{Record, Revision};
 

@@ -90,7 +90,6 @@ impl Ending {
 
 /// Warns the sender of a file if the ledger has since overturned what it shows. `entries` are all
 /// that one subject has today, and `shown` are those in the file.
-#[doc(hidden)]
 pub fn later_change_warning(entries: &[&Entry], shown: &BTreeSet<Seq>) -> Option<String> {
     let today = Ending::new(entries, None)?;
     let mut later = today.reversals.range(shown.first()?..);

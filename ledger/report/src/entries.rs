@@ -8,9 +8,9 @@ use candor_ledger::evidence::Evidence;
 use candor_ledger::export::parse_hidden;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::ProvedRegister;
+use candor_ledger::internal::entries::unreadable as unreadable_entry;
 use candor_ledger::note::Note;
 use candor_ledger::tree::{Frontier, leaf_hash, verify_consistency};
-use candor_ledger::verify::entries::unreadable as unreadable_entry;
 use candor_ledger::verify::{Fault, Finding};
 
 use crate::bundle::{Bundle, RunSlices, Span};

@@ -4,11 +4,10 @@ use candor_ledger::anchoring::{AuditOptions, OutsideReport};
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::{Evidence, EvidenceFile};
+use candor_ledger::internal::caveat::Caveat;
+use candor_ledger::internal::quoted;
 use candor_ledger::policy::Policy;
-use candor_ledger::verify::caveat::Caveat;
-use candor_ledger::verify::{
-    ExpectedEvidence, Outcome, Report, quoted, verify_evidence_with_contents,
-};
+use candor_ledger::verify::{ExpectedEvidence, Outcome, Report, verify_evidence_with_contents};
 use candor_records::evidence_set::EvidenceSet;
 
 use crate::contents::{CaseContents, ShownContents, StatedTexts};

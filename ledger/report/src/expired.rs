@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use candor_ledger::entry::{Entry, Subject};
-use candor_ledger::expiry::{self, CACHED, Count, ExpiryRecord, REQUESTS, Totals, VIOLATION};
+use candor_ledger::internal::expiry::{
+    self, CACHED, Count, ExpiryRecord, REQUESTS, Totals, VIOLATION,
+};
 use candor_ledger::time::Micros;
 use candor_records::mandate::Rating;
 use candor_records::settings::{Section, Settings};
@@ -47,7 +49,6 @@ pub(crate) fn is_about_expiry(entry: &Entry) -> bool {
 impl Expired {
     /// Returns whether an entry is a setting after which a case with several models is counted under
     /// none. Before it, the count of any model may hide a case of another.
-    #[doc(hidden)]
     pub fn separates_models(entry: &Entry) -> bool {
         Settings::of([entry]).version(Section::Safeguards).is_some()
     }

@@ -5,7 +5,7 @@ use candor_ledger::anchoring::{AuditOptions, OutsideProofs};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::Entry;
 use candor_ledger::head::Head;
-use candor_ledger::issued::digest_in;
+use candor_ledger::internal::issued::digest_in;
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::tree::{NodeHash, leaf_hash, verify_inclusion};
@@ -24,7 +24,6 @@ const PLACE: &str = "the report's receipt";
 
 impl Bundle {
     /// Returns the digest that the ledger records. It covers everything but the receipt.
-    #[doc(hidden)]
     pub fn salted_digest(&self, salt: &[u8; 32]) -> [u8; 32] {
         let data = Self {
             issued: None,
@@ -35,7 +34,6 @@ impl Bundle {
     }
 
     /// Adds the receipt of [`Self::salted_digest`], with what a verifier needs to accept it.
-    #[doc(hidden)]
     pub fn set_receipt(
         &mut self,
         salt: &[u8; 32],
@@ -56,7 +54,6 @@ impl Bundle {
     ///
     /// # Errors
     /// Fails if that entry records other data.
-    #[doc(hidden)]
     pub fn take_receipt(&mut self) -> Result<Option<Entry>, Box<Finding>> {
         let Some(issued) = self.issued.take() else {
             return Ok(None);
@@ -68,7 +65,6 @@ impl Bundle {
 
     /// Names the entry that recorded the report before its renewal. `receipt` is that entry's, under
     /// the report's checkpoint.
-    #[doc(hidden)]
     pub fn set_first_issue(&mut self, receipt: &Receipt) {
         let path = receipt.proof.path.iter();
         self.first_issued = Some(FirstIssued {
@@ -78,7 +74,6 @@ impl Bundle {
     }
 
     /// Returns the entry that a renewed report names as its first receipt. Nothing is verified.
-    #[doc(hidden)]
     pub fn first_issue_entry(&self) -> Option<Entry> {
         Entry::parse(self.first_issued.as_ref()?.line.as_bytes()).ok()
     }

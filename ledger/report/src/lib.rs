@@ -11,12 +11,10 @@
 #![forbid(unsafe_code)]
 
 mod bundle;
-#[doc(hidden)]
 pub mod case_file;
 mod cases;
 mod caveats;
 mod completeness;
-#[doc(hidden)]
 pub mod contents;
 mod coverage;
 mod disclosure;
@@ -24,7 +22,6 @@ mod ending;
 mod entries;
 mod evidence;
 mod expired;
-#[doc(hidden)]
 pub mod figures;
 mod issued;
 mod issuer;
@@ -47,26 +44,19 @@ pub use bundle::{
     Bundle, Completeness, Content, ENTRIES_MAX, Gap, REPORT_LEN_MAX, Remark, Span, Table, Topic,
     Unverified, Withheld, is_html,
 };
-#[doc(hidden)]
 pub use candor_records::evidence_set::EvidenceSet;
 pub use cases::{DETAILED_MAX, ModelName};
 pub use coverage::coverage_json;
-#[doc(hidden)]
 pub use ending::{Ending, later_change_warning};
 pub use evidence::VerifiedEvidence;
-#[doc(hidden)]
 pub use expired::{Expired, expired_json};
-#[doc(hidden)]
 pub use issued::not_issued;
 pub use issuer::{Issuer, LocalZone};
 pub use outline::Outline;
-#[doc(hidden)]
 pub use page::{TRANSCRIPT_STYLE, TimelinePage, TranscriptView, case_html, has_reasons};
 pub use page::{evidence_file_name, timeline_html};
-#[doc(hidden)]
 pub use scope::bare_id;
 pub use scope::{Expected, Scope};
-#[doc(hidden)]
 pub use verdict::verify_with_cases;
 pub use verdict::{CaseSummary, Verification, verify};
 

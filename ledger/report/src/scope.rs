@@ -3,13 +3,14 @@
 use std::ops::RangeInclusive;
 
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::{Entry, Model, Subject, escape};
+use candor_ledger::entry::{Entry, Model, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{
     By, Event, ExpectedIndex, Group, Leaf, NAMES_MAX_V2, Name, Selector, names,
 };
+use candor_ledger::internal::{TaggedDigestExt as _, escape, quoted};
 use candor_ledger::time::Micros;
-use candor_ledger::verify::{Fault, Finding, quoted};
+use candor_ledger::verify::{Fault, Finding};
 use candor_records::names::{self as spelled, person_spellings};
 use candor_records::privacy::pseudonym;
 use serde::{Deserialize, Serialize};
@@ -77,7 +78,6 @@ pub struct Expected {
     /// Whether every case and model must be proved to have no further entries.
     pub require_complete: bool,
     /// Whether the ledger must have recorded the report.
-    #[doc(hidden)]
     pub require_issued: bool,
     /// The ID that the auditor stated without a kind, which may be that of a session.
     pub(crate) bare_id: Option<String>,

@@ -4,6 +4,7 @@ use candor_ledger::contents::Contents;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::fingerprint::Fingerprint;
+use candor_ledger::internal::ContentsExt as _;
 use candor_records::lineage::is_turn;
 use candor_records::names;
 use candor_records::schema::field;

@@ -6,16 +6,19 @@ use candor_ledger::anchoring::{AuditOptions, OutsideReport};
 use candor_ledger::entry::Entry;
 use candor_ledger::entry::tenant::is_register;
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::index::{Coverage, is_indexed, not_recomputed, recomputers};
+use candor_ledger::index::{Coverage, is_indexed};
+use candor_ledger::internal::caveat::Caveat;
+use candor_ledger::internal::clock::{EntryDate, check_entry_dates};
+use candor_ledger::internal::known_trees::for_outcome;
+use candor_ledger::internal::recovery::Recoveries;
+use candor_ledger::internal::{
+    ExpectedIndexExt as _, JudgementExt as _, not_recomputed, quoted, recomputers,
+};
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
-use candor_ledger::recovery::Recoveries;
 use candor_ledger::time::Micros;
-use candor_ledger::verify::caveat::Caveat;
-use candor_ledger::verify::clock::{EntryDate, check_entry_dates};
-use candor_ledger::verify::known_trees::for_outcome;
 use candor_ledger::verify::{
-    CheckpointVerdict, Fault, Finding, Judgement, Outcome, Report, Tests, Verdict, quoted,
+    CheckpointVerdict, Fault, Finding, Judgement, Outcome, Report, Tests, Verdict,
     verify_checkpoint,
 };
 use candor_records::lineage::is_turn;
@@ -27,7 +30,6 @@ use candor_records::view::Revision;
 use crate::bundle::{Bundle, Completeness, LATEST_LAYOUT};
 use crate::case_file::{self, CaseTally};
 use crate::cases::{Case, Selection};
-use crate::caveats;
 use crate::contents::ShownContents;
 use crate::ending::Ending;
 use crate::entries::Entries;
@@ -36,7 +38,7 @@ use crate::issued::{not_issued, parse_proofs};
 use crate::judge::judge_cases;
 use crate::scope::Expected;
 use crate::strays::EventTotals;
-use crate::{Failure, completeness, coverage, page, unreadable};
+use crate::{Failure, caveats, completeness, coverage, page, unreadable};
 
 /// The findings that a verdict on completeness gives as its reasons.
 const REASONS_MAX: usize = 3;
@@ -64,7 +66,6 @@ pub struct Verification {
     /// "proved".
     pub cases: Vec<CaseSummary>,
     /// The number of all cases in scope.
-    #[doc(hidden)]
     pub case_count: usize,
     /// Whether the cases were governed, with the number of each answer. For a report with an older
     /// layout, this is the answer of the current rules.
@@ -93,20 +94,16 @@ pub struct Verification {
     /// The number of cases of which a report on a person withholds records.
     pub(crate) partial_cases: usize,
     /// The contents of the cases. Rely on them only if the outcome is "proved".
-    #[doc(hidden)]
     pub contents: ShownContents,
     /// The number of RFC 3161 tokens in the file.
     pub timestamps: usize,
     /// The entry that records the report, if the file proves one.
-    #[doc(hidden)]
     pub issued: Option<Entry>,
     /// If that entry records a renewal, the entry that the renewal names as the first.
-    #[doc(hidden)]
     pub first_issued: Option<Entry>,
     /// The organisation's name, if the receipt covers one.
     pub(crate) organisation: Option<String>,
     /// The scope without the person's name, if neither a receipt nor a key confirms that.
-    #[doc(hidden)]
     pub nameless_scope: Option<String>,
     /// Whether the scope goes by a name that only the tenant key gives.
     pub(crate) has_keyed_scope: bool,
@@ -328,7 +325,6 @@ fn dates(
 
 impl Bundle {
     /// Returns the dates that a verdict compares with the outside proofs.
-    #[doc(hidden)]
     pub fn dates(&self, cases: Option<&CaseTally>) -> Vec<EntryDate> {
         let entries = Entries::from_bundle(self).ok();
         dates(self, entries.as_ref().map(|entries| &entries.by_seq), cases)

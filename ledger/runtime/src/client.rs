@@ -63,7 +63,6 @@ pub async fn read_body(mut response: Response, len_max: usize) -> reqwest::Resul
 
 /// Returns the delay that `Retry-After` requests, or `None` if that header is absent or invalid.
 /// A date in the past gives zero. The server chooses the delay, so the caller has to cap it.
-#[doc(hidden)]
 pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let value = headers.get(RETRY_AFTER)?.to_str().ok()?;
     parse_retry_after(value, SystemTime::now())

@@ -13,7 +13,6 @@
 //! The node does not use this crate: its clock, signals and sockets are behind the interface that
 //! the simulation replaces.
 #![forbid(unsafe_code)]
-#![warn(missing_docs)]
 
 mod backoff;
 #[cfg(feature = "client")]
@@ -29,9 +28,7 @@ pub mod server;
 mod signal;
 
 pub use backoff::Backoff;
-#[doc(hidden)]
 pub use clock::{accept_clock, check_clock, now};
-#[doc(hidden)]
 pub use lock::locked;
 #[cfg(feature = "signal")]
 pub use signal::stop_signal;

@@ -5,7 +5,6 @@
 
 use std::fmt;
 
-#[doc(hidden)]
 pub mod added;
 mod files;
 pub mod personal;
@@ -45,7 +44,6 @@ impl Violation {
     const MISSING: &str = "is missing";
 
     /// Returns whether the field is required and absent.
-    #[doc(hidden)]
     pub fn is_missing(&self) -> bool {
         self.problem == Self::MISSING
     }

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use candor_verify::digest::{ChainHash, sha256_parts};
-use candor_verify::entry::expiry::{
-    self, Declaration, ExpiryRecord, Positions, Removal, Stub, Totals,
-};
 use candor_verify::entry::{Body, Entry};
 use candor_verify::ids::{Seq, TreeSize};
+use candor_verify::internal::stubs::{
+    self, Declaration, ExpiryRecord, Positions, Removal, Stub, Totals,
+};
 use candor_verify::time::Micros;
 
 use super::declared::{Declared, NO_LIST};
@@ -97,7 +97,7 @@ impl Accounting {
     pub fn concerns(entry: &Entry) -> bool {
         match &entry.body {
             Body::Genesis(_) | Body::Params(_) | Body::Rules(_) => true,
-            Body::RecordAdd(add) => add.kind == settings::KIND || expiry::is_kind(&add.kind),
+            Body::RecordAdd(add) => add.kind == settings::KIND || stubs::is_kind(&add.kind),
             _ => false,
         }
     }

@@ -2,10 +2,11 @@
 
 use candor_verify::canonical::Object;
 use candor_verify::entry::Entry;
-use candor_verify::entry::expiry::{
+use candor_verify::ids::Seq;
+use candor_verify::internal::ObjectExt as _;
+use candor_verify::internal::stubs::{
     DECLARATION_KIND, Declaration, ExpiryRecord, Positions, Removal, Totals,
 };
-use candor_verify::ids::Seq;
 use candor_verify::time::Micros;
 
 use super::expiring::Expiring;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use candor_verify::entry::expiry::{Count, Declaration, Positions, Stub};
 use candor_verify::entry::{Entry, Subject};
 use candor_verify::ids::{RequestId, Seq};
+use candor_verify::internal::stubs::{Count, Declaration, Positions, Stub};
 
 use super::facts::Facts;
 use crate::codec::{Malformed, Reader, Writer};

@@ -20,7 +20,7 @@ mod terms;
 use std::collections::BTreeMap;
 
 pub use accounting::{Accounting, Expiry, Step};
-pub use candor_verify::entry::expiry::*;
+pub use candor_verify::internal::stubs::*;
 pub use declared::Declared;
 pub use expiring::Expiring;
 pub use facts::{Facts, RETENTION_REASON, is_permanent};

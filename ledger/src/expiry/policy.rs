@@ -5,9 +5,10 @@
 //! one needs a second actor and that delay.
 
 use candor_verify::canonical::Object;
-use candor_verify::entry::expiry::ExpiryRecord;
 use candor_verify::entry::{Body, Entry};
 use candor_verify::ids::Seq;
+use candor_verify::internal::ObjectExt as _;
+use candor_verify::internal::stubs::ExpiryRecord;
 use candor_verify::time::Micros;
 
 use super::facts::Facts;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use candor_verify::entry::Entry;
-use candor_verify::entry::expiry::{Positions, Stub};
 use candor_verify::ids::Seq;
+use candor_verify::internal::stubs::{Positions, Stub};
 
 use super::declared::Declared;
 use crate::codec::{Malformed, Reader, Writer};

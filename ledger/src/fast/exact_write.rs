@@ -10,8 +10,9 @@ use super::line::{LineCursor, parse_name};
 use super::time::TimeParser;
 use candor_verify::canonical::parse_canonical;
 use candor_verify::digest::TaggedDigest;
-use candor_verify::entry::{Body, Entry, Metadata, Op, Write, media_type_problem};
+use candor_verify::entry::{Body, Entry, Metadata, Op, Write};
 use candor_verify::fingerprint::{ExactFields, FingerprintFields};
+use candor_verify::internal::{ExactFieldsExt as _, TaggedDigestExt as _, media_type_problem};
 
 /// An entry with a [`Write`] of pattern `exact`.
 #[derive(Clone, Debug)]

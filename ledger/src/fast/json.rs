@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use candor_verify::canonical::{DEPTH_MAX, INT_MAX, utf16_order};
+use candor_verify::canonical::{DEPTH_MAX, INT_MAX};
+use candor_verify::internal::utf16_order;
 
 /// Returns the length of the canonical object that `text` starts with, if it is at most `levels` deep.
 pub(super) fn object_len(text: &str, levels: usize) -> Option<usize> {

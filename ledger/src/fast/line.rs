@@ -2,9 +2,9 @@
 
 use super::json::plain_len;
 use candor_verify::canonical::INT_MAX;
-use candor_verify::fingerprint::{Fingerprint, name_problem};
+use candor_verify::fingerprint::Fingerprint;
 use candor_verify::ids::RequestId;
-use candor_verify::text::parse_hex;
+use candor_verify::internal::{RequestIdExt as _, name_problem, parse_hex};
 
 /// The unread remainder of an entry.
 pub(super) struct LineCursor<'a>(pub(super) &'a [u8]);

@@ -8,6 +8,7 @@ use super::time::TimeParser;
 use candor_verify::canonical::INT_MAX;
 use candor_verify::entry::{Body, Entry, MissReason, Op, ReadHit, ReadMiss, Subject};
 use candor_verify::ids::Seq;
+use candor_verify::internal::{MicrosExt as _, RequestIdExt as _};
 
 /// A hit, or a miss with reason `absent`.
 #[derive(Clone, Debug, PartialEq, Eq)]

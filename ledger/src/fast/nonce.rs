@@ -27,6 +27,7 @@ impl NonceText {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::indexing_slicing, reason = "test")]
+
     use super::*;
 
     #[test]

@@ -11,10 +11,9 @@ use super::line::LineCursor;
 use super::subject::SubjectKey;
 use super::time::TimeParser;
 use candor_verify::entry::{
-    CONTENTS_MAX, Entry, Op, RECORD_DEPTH_MAX, RECORD_LEN_MAX, Subject, expiry, media_type_problem,
-    tenant,
+    CONTENTS_MAX, Entry, Op, RECORD_DEPTH_MAX, RECORD_LEN_MAX, Subject, tenant,
 };
-use candor_verify::fingerprint::name_problem;
+use candor_verify::internal::{media_type_problem, name_problem, stubs};
 
 /// The kind of the records of a tenant's settings.
 pub(crate) const SETTING_KIND: &str = "candor.setting";
@@ -61,7 +60,7 @@ impl RecordLineParser {
 
         // The accounting of expiries reads these, and gets only entries of the general parser.
         let kind = text.0.get(body.kind.clone())?;
-        if kind == SETTING_KIND || expiry::is_kind(kind) {
+        if kind == SETTING_KIND || stubs::is_kind(kind) {
             return None;
         }
 
@@ -72,7 +71,7 @@ impl RecordLineParser {
             let parsed = Subject::parse(subject).ok()?;
             is_about_the_register = tenant::is_subject(&parsed);
             let has_records = matches!(parsed, Subject::Decision(_) | Subject::Model(_));
-            (has_records && !expiry::is_subject(&parsed)).then(|| SubjectKey::from_text(subject))
+            (has_records && !stubs::is_subject(&parsed)).then(|| SubjectKey::from_text(subject))
         };
         let caller = |tenant: &[u8]| self.callers.read(tenant, actor);
         let envelope = Envelope::read(line, Op::RecordAdd, &mut self.times, read_subject, caller)?;

@@ -10,10 +10,11 @@ use std::io;
 use std::sync::Arc;
 
 use candor_verify::canonical::{self, Object, Value};
-use candor_verify::entry::expiry::ExpiryRecord;
 use candor_verify::entry::{Entry, Subject, reserved};
 use candor_verify::ids::{Seq, TreeSize};
 use candor_verify::index::Run;
+use candor_verify::internal::ValueExt as _;
+use candor_verify::internal::stubs::ExpiryRecord;
 
 use super::log::{IndexItem, LeafLog, SealMark};
 use super::storage::{IndexError, Storage};

@@ -10,8 +10,8 @@ use std::io;
 use std::ops::Range;
 
 use candor_verify::digest::sha256_parts;
-use candor_verify::entry::expiry::{ExpiryRecord, Positions};
 use candor_verify::ids::Seq;
+use candor_verify::internal::stubs::{ExpiryRecord, Positions};
 
 use super::storage::{IndexError, Storage};
 use crate::codec::{Malformed, Reader, Writer};

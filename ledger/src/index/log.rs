@@ -12,13 +12,13 @@ use std::io;
 use std::sync::Arc;
 
 use candor_verify::digest::{ChainHash, sha256_parts};
-use candor_verify::entry::expiry::ExpiryRecord;
 use candor_verify::entry::tenant::{self, Change};
 use candor_verify::entry::{Body, Entry, Model, Subject};
 use candor_verify::ids::{Seq, TreeSize};
 use candor_verify::index::{
     By, Event, Group, LEAF_LEN, Leaf, MalformedRun, Name, Run, is_indexed, names, starts_rules_4,
 };
+use candor_verify::internal::stubs::ExpiryRecord;
 use candor_verify::time::Micros;
 use candor_verify::tree::{Frontier, NodeHash};
 

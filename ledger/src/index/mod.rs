@@ -7,7 +7,7 @@
 mod builder;
 mod checker;
 mod excerpt;
-mod expiries;
+pub(crate) mod expiries;
 mod keys;
 mod log;
 mod purge;
@@ -20,7 +20,5 @@ pub use builder::Builder;
 pub use candor_verify::index::*;
 pub use checker::{Checker, Summary};
 pub use excerpt::{Excerpt, VerifiedExcerpt};
-#[doc(hidden)]
-pub use expiries::is_log_file;
 pub use storage::{Blob, IndexError, Storage};
 pub use stored::{Cover, StoredRun};

@@ -6,24 +6,25 @@
 
 use std::collections::VecDeque;
 
-use candor_verify::anchoring::{Observations, OutsideReport, Silences, VerifiedTimestamp};
+use candor_verify::anchoring::{OutsideReport, VerifiedTimestamp};
 use candor_verify::checkpoint::Checkpoint;
 use candor_verify::entry::{Body, Entry, reserved};
 use candor_verify::head::Head;
 use candor_verify::ids::{Seq, TreeSize};
+use candor_verify::internal::algorithms::judge_retired;
+use candor_verify::internal::caveat::Caveat;
+use candor_verify::internal::clock::{
+    self, CLUSTER_TENANT, ClockCheck, Dated, EntryDate, is_housekeeping,
+};
+use candor_verify::internal::known_trees::{
+    drop_unwitnessed_caveat, not_cosigned, not_witnessed, read_head, rewritten,
+};
+use candor_verify::internal::notes::check_note;
+use candor_verify::internal::{Observations, Silences};
 use candor_verify::note::Note;
 use candor_verify::policy::{GENESIS_SIZE, Policy, VerifiedHead, WitnessCosignature};
 use candor_verify::time::Micros;
 use candor_verify::tree::NodeHash;
-use candor_verify::verify::algorithms::judge_retired;
-use candor_verify::verify::caveat::Caveat;
-use candor_verify::verify::clock::{
-    self, CLUSTER_TENANT, ClockCheck, Dated, EntryDate, is_housekeeping,
-};
-use candor_verify::verify::known_trees::{
-    drop_unwitnessed_caveat, not_cosigned, not_witnessed, read_head, rewritten,
-};
-use candor_verify::verify::notes::check_note;
 use candor_verify::verify::{Fault, Finding};
 
 use super::Replay;

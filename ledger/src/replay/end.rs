@@ -4,10 +4,11 @@ use super::Replay;
 use candor_verify::anchoring::OutsideReport;
 use candor_verify::digest::ChainHash;
 use candor_verify::ids::{Seq, TreeSize};
+use candor_verify::internal::JudgementExt as _;
+use candor_verify::internal::caveat::Caveat;
+use candor_verify::internal::known_trees::for_outcome;
 use candor_verify::time::Micros;
 use candor_verify::tree::NodeHash;
-use candor_verify::verify::caveat::Caveat;
-use candor_verify::verify::known_trees::for_outcome;
 use candor_verify::verify::{Fault, Finding, Judgement, NoteReport, Outcome, Tests, Verdict};
 
 /// The result of a full audit.

@@ -24,8 +24,7 @@ pub(super) struct Expiries {
 impl Replay<'_> {
     /// Returns the declaration that was just replayed, if its entries were no stubs. Supply them before
     /// the next entry, or the audit stops at its removal.
-    #[doc(hidden)]
-    pub fn wanted_expiry(&self) -> Option<&Declared> {
+    pub(crate) fn wanted_expiry(&self) -> Option<&Declared> {
         if self.stopped.is_some() || matches!(self.state, State::LogOnly) {
             return None;
         }
@@ -34,8 +33,7 @@ impl Replay<'_> {
 
     /// Checks the [wanted](Replay::wanted_expiry) declaration against its entries, which the caller has
     /// verified against this ledger. Returns `false` if that could not be done, or stopped the audit.
-    #[doc(hidden)]
-    pub fn supply_expiry(&mut self, entries: Expiring) -> bool {
+    pub(crate) fn supply_expiry(&mut self, entries: Expiring) -> bool {
         let Some(seq) = self.wanted_expiry().map(|declared| declared.seq) else {
             return false;
         };
@@ -55,44 +53,42 @@ impl Replay<'_> {
     }
 
     /// Returns the declaration at this position, if it can still be removed.
-    #[doc(hidden)]
-    pub fn open_declaration(&self, seq: Seq) -> Option<&Declared> {
+    pub(crate) fn open_declaration(&self, seq: Seq) -> Option<&Declared> {
         let open = self.expiries.accounting.open();
         open.map(|(declared, _)| declared)
             .find(|declared| declared.seq == seq)
     }
 
     /// Returns the accounting of the entries so far.
-    #[doc(hidden)]
-    pub fn accounting(&self) -> &Accounting {
+    pub(crate) fn accounting(&self) -> &Accounting {
         &self.expiries.accounting
     }
 
     /// Counts an entry from before a [resumed](Replay::resume) audit as a stub, so that the other
     /// entries of its expiry may come as stubs. Pass them in order, and before any new line.
-    #[doc(hidden)]
-    pub fn push_earlier_stub(&mut self, entry: &Entry, stub: &Stub) -> Result<(), EvolveError> {
+    pub(crate) fn push_earlier_stub(
+        &mut self,
+        entry: &Entry,
+        stub: &Stub,
+    ) -> Result<(), EvolveError> {
         let accounting = &mut self.expiries.accounting;
         accounting.push_stub(entry.seq, entry.prev, stub)
     }
 
     /// Returns whether any tenant has turned expiry on.
-    #[doc(hidden)]
-    pub fn is_expiry_on(&self) -> bool {
+    pub(crate) fn is_expiry_on(&self) -> bool {
         self.expiries.accounting.is_expiry_on()
     }
 
     /// Returns the expiries that were removed so far, oldest first.
-    #[doc(hidden)]
-    pub fn expiries(&self) -> &[Expiry] {
+    pub(crate) fn expiries(&self) -> &[Expiry] {
         &self.expiries.removed
     }
 
     /// Returns a stub whose removal no checkpoint so far covers, and the declaration that it names.
     /// That is tampering at the end of the audit, so a reader of a running log goes on while there is
     /// one.
-    #[doc(hidden)]
-    pub fn unaccounted_stub(&self) -> Option<(Seq, Seq)> {
+    pub(crate) fn unaccounted_stub(&self) -> Option<(Seq, Seq)> {
         let unaccounted = self.expiries.accounting.unaccounted();
         if unaccounted.is_some() || self.newest.is_none() {
             return unaccounted;
@@ -107,8 +103,7 @@ impl Replay<'_> {
 
     /// Takes the operator's word for the expiries that were removed among the first `size` entries,
     /// although the policy has a checker. The report says so.
-    #[doc(hidden)]
-    pub fn accept_expiries_before(&mut self, size: TreeSize) {
+    pub(crate) fn accept_expiries_before(&mut self, size: TreeSize) {
         self.expiries.accepted = size;
     }
 

@@ -6,9 +6,9 @@
 use super::{LedgerReport, Replay};
 use candor_verify::anchoring::OutsideReport;
 use candor_verify::ids::{Seq, TreeSize};
+use candor_verify::internal::known_trees::for_outcome;
+use candor_verify::internal::notes::check_note;
 use candor_verify::tree::NodeHash;
-use candor_verify::verify::known_trees::for_outcome;
-use candor_verify::verify::notes::check_note;
 use candor_verify::verify::{Fault, Finding, Judgement, Outcome, Tests, Verdict};
 
 impl Replay<'_> {

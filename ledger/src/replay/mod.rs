@@ -19,26 +19,27 @@ use std::fmt;
 use crate::expiry::Step;
 use crate::recovery::{Recoveries, is_by_recovery};
 use crate::rules::{EvolveError, LogState};
-use candor_verify::checkpoint::{Checkpoint, CosignerPublic, check_cosigners, majority};
+use candor_verify::checkpoint::{Checkpoint, CosignerPublic, majority};
 use candor_verify::digest::ChainHash;
 use candor_verify::entry::{Body, Entry, Genesis, Member, MemberChange, Params};
 use candor_verify::head::Head;
 use candor_verify::ids::{Seq, TreeSize};
+use candor_verify::internal::entries::unreadable;
+use candor_verify::internal::lifecycle::chain_broken;
+use candor_verify::internal::{check_cosigners, quoted};
 use candor_verify::note::Note;
 use candor_verify::policy::{GENESIS_SIZE, Policy};
 use candor_verify::signature::KeySet;
 use candor_verify::time::Micros;
 use candor_verify::tree::{Frontier, NodeHash};
-use candor_verify::verify::entries::unreadable;
-use candor_verify::verify::lifecycle::chain_broken;
-use candor_verify::verify::{Fault, Finding, NoteReport, quoted};
+use candor_verify::verify::{Fault, Finding, NoteReport};
 
 mod anchoring;
 mod end;
 mod expiries;
 mod extra;
 mod hashes;
-mod parse;
+pub(crate) mod parse;
 mod resume;
 mod state;
 mod stored_stamps;
@@ -317,12 +318,6 @@ impl<'p> Replay<'p> {
         let mut read = ReadEntry::each_in(self.mode(), &[line]);
         read.pop()
             .is_some_and(|read| self.push_read(&read, completed))
-    }
-
-    /// Same as [`Replay::prefetch`].
-    #[doc(hidden)]
-    pub fn foresee(&mut self, next: &[ReadEntry]) {
-        self.prefetch(next);
     }
 
     /// Loads the state that the next few hundred entries need into the processor's cache. It saves

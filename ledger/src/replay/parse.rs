@@ -10,9 +10,9 @@ use crate::fast::{
 use crate::rules::Digests;
 use candor_verify::canonical::Value;
 use candor_verify::digest::ChainHash;
-use candor_verify::entry::expiry::Stub;
 use candor_verify::entry::{Body, Entry, EntryError, Op};
 use candor_verify::ids::Seq;
+use candor_verify::internal::stubs::Stub;
 use candor_verify::time::Micros;
 use candor_verify::tree::{NodeHash, leaf_hash};
 
@@ -123,8 +123,7 @@ impl ReadEntry {
     }
 
     /// Returns the stub, if the line is one.
-    #[doc(hidden)]
-    pub fn stub(&self) -> Option<&Stub> {
+    pub(crate) fn stub(&self) -> Option<&Stub> {
         self.1.as_deref()
     }
 

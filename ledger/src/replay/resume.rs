@@ -19,8 +19,7 @@ const VERSION: u8 = 2;
 
 impl<'p> Replay<'p> {
     /// Starts an audit that leaves the tenants' rules to its caller, and so needs constant memory.
-    #[doc(hidden)]
-    pub fn without_tenant_rules(policy: &'p Policy) -> Self {
+    pub(crate) fn without_tenant_rules(policy: &'p Policy) -> Self {
         let mut replay = Self::new(policy);
         replay.state = State::LogOnly;
         replay

@@ -24,8 +24,7 @@ pub(super) struct StoredStamps<'p> {
 impl<'p> Replay<'p> {
     /// Counts the time stamps that the ledger stores, if the policy has an authority. Call this
     /// before the first entry.
-    #[doc(hidden)]
-    pub fn read_timestamps(
+    pub(crate) fn read_timestamps(
         &mut self,
         verify: TimestampVerifier,
         read_content: impl FnMut(Seq, &str, &[u8; 32]) -> Option<Vec<u8>> + 'p,

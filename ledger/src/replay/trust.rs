@@ -12,10 +12,11 @@ use super::Replay;
 use candor_verify::checkpoint::{Checkpoint, CosignerPublic};
 use candor_verify::entry::KeysChange;
 use candor_verify::ids::TreeSize;
+use candor_verify::internal::PolicyExt as _;
+use candor_verify::internal::caveat::Caveat;
+use candor_verify::internal::notes::{CheckedNote, check_note, count};
 use candor_verify::policy::Policy;
 use candor_verify::signature::KeySet;
-use candor_verify::verify::caveat::Caveat;
-use candor_verify::verify::notes::{CheckedNote, check_note, count};
 use candor_verify::verify::{Finding, Verdict};
 
 #[derive(Debug)]

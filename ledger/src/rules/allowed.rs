@@ -9,11 +9,11 @@ use super::state::{
 };
 use candor_verify::entry::{
     Genesis, KeysChange, MEMBERS_MAX, Member, MemberChange, Metadata, MissReason, Model,
-    ParamsChange, REASON_LEN_MAX, Refusal, Subject, SubjectState, members_problem, number_problem,
-    origin_problem, text_problem,
+    ParamsChange, REASON_LEN_MAX, Refusal, Subject, SubjectState,
 };
 use candor_verify::fingerprint::{Fingerprint, FingerprintFields, Pattern};
 use candor_verify::ids::NodeId;
+use candor_verify::internal::{members_problem, number_problem, origin_problem, text_problem};
 use candor_verify::signature::KeySet;
 use candor_verify::time::Micros;
 
@@ -36,7 +36,6 @@ pub const RULES_V5: u32 = 5;
 pub const RULES_V6: u32 = 6;
 
 /// The reason in the entry of a refresh. Before version 6, that entry was a revocation.
-#[doc(hidden)]
 pub const REFRESH_REASON: &str = "a caller asked for a fresh answer";
 
 /// The newest version that this program can apply.

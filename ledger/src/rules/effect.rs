@@ -79,8 +79,7 @@ fn stored_by(body: &Write, entry: &Entry) -> StoredResult {
 
 impl StoredResult {
     /// Returns the result that is ACTIVE directly after an entry, if that is a `cache.write`.
-    #[doc(hidden)]
-    pub fn written_by(entry: &Entry) -> Option<Self> {
+    pub(crate) fn written_by(entry: &Entry) -> Option<Self> {
         match &entry.body {
             Body::Write(body) => Some(stored_by(body, entry)),
             _ => None,

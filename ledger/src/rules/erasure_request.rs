@@ -8,8 +8,7 @@ pub const DECISION: &str = "erasure-requests";
 
 /// The same while the tenant lets entries expire. These requests have only a hash of their target,
 /// because they stay after it has expired.
-#[doc(hidden)]
-pub const HASHED_DECISION: &str = "candor.erasure-requests";
+pub(crate) const HASHED_DECISION: &str = "candor.erasure-requests";
 
 /// The kind of a request's record.
 pub const KIND: &str = "erasure";

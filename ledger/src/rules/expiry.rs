@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use candor_verify::entry::expiry::{self, ExpiryRecord, Positions};
 use candor_verify::entry::{Body, Subject};
 use candor_verify::ids::{RequestId, Seq};
 use candor_verify::index::is_indexed;
+use candor_verify::internal::stubs::{self, ExpiryRecord, Positions};
 use candor_verify::time::Micros;
 
 use super::allowed::RULES_V5;
@@ -196,7 +196,7 @@ pub(super) fn check_record<V: StateView>(
     let Body::RecordAdd(add) = body else {
         return Ok(None);
     };
-    if rules < RULES_V5 || !(expiry::is_kind(&add.kind) || expiry::is_subject(subject)) {
+    if rules < RULES_V5 || !(stubs::is_kind(&add.kind) || stubs::is_subject(subject)) {
         return Ok(None);
     }
 

@@ -1,7 +1,7 @@
 //! Secondary indexes, by which nodes look up entries. No rule reads them.
 
 use candor_verify::entry::{Body, Entry, Model, RecordAdd, Subject, tenant};
-use candor_verify::fingerprint::name_problem;
+use candor_verify::internal::name_problem;
 use candor_verify::words;
 
 words! {
@@ -97,7 +97,7 @@ fn record_names(entry: &Entry, body: &RecordAdd) -> Vec<(Index, String)> {
 
 /// Returns a model's name as stored in [`Index::Model`], without a version.
 pub fn model_name(name: &str) -> String {
-    candor_verify::entry::escape(name)
+    candor_verify::internal::escape(name)
 }
 
 /// Returns the name in [`Index::Trace`] of the records that have `id` in one of [`ID_FIELDS`].

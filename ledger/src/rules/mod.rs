@@ -10,28 +10,28 @@
 //! comes from the records of a [`StateView`], which are a function of the earlier entries. There is
 //! no clock, random number generator, floating point, unordered map or configuration.
 
-mod allowed;
-mod decide;
+pub(crate) mod allowed;
+pub(crate) mod decide;
 mod dedup;
 mod effect;
 pub mod erasure_request;
 mod error;
-mod evolve;
+pub(crate) mod evolve;
 pub(crate) mod expiry;
 mod index;
 mod operation;
 mod outcome;
-mod overlay;
+pub(crate) mod overlay;
 mod past;
 pub mod privileged;
 pub mod register;
 pub mod roles;
 pub mod settings;
-mod state;
+pub(crate) mod state;
 
 pub use allowed::{
-    Effective, REFRESH_REASON, RULES_NEWEST, RULES_V1, RULES_V2, RULES_V3, RULES_V4, RULES_V5,
-    RULES_V6, SUCCESSORS_MAX, effective, model_of,
+    Effective, RULES_NEWEST, RULES_V1, RULES_V2, RULES_V3, RULES_V4, RULES_V5, RULES_V6,
+    SUCCESSORS_MAX, effective, model_of,
 };
 pub use candor_verify::entry::Params;
 pub use decide::{DecideError, Ruling, SealDue, ValueName, decide};
@@ -55,9 +55,3 @@ pub use state::{
 };
 
 // For ledgers with expiries.
-#[doc(hidden)]
-pub use self::{
-    decide::decide_with,
-    evolve::{evolve_stub, evolve_with},
-    overlay::Overlay,
-};

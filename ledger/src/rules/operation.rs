@@ -4,18 +4,23 @@ use core::fmt;
 
 use std::collections::BTreeMap;
 
-use candor_verify::canonical::{Object, ObjectView, TEXT_LEN_USUAL};
+use candor_verify::canonical::Object;
 use candor_verify::digest::sha3_256;
 use candor_verify::entry::{
     self, ATTEST_SIGNATURE_LEN, Attestation, Body, Content, Genesis, KeysChange, LOG_ACTOR,
     MemberChange, Metadata, Model, Params, ParamsChange, REASON_LEN_MAX, Revocation, RulesChange,
-    SemanticMatch, Subject, SupersedeBy, Verdict, Write, contents_problem, media_type_problem,
-    number_problem, record_problem, tenant, text_problem,
+    SemanticMatch, Subject, SupersedeBy, Verdict, Write, tenant,
 };
 /// A request that is invalid in every state; the caller's error.
 pub use candor_verify::fingerprint::FieldError as RequestError;
-use candor_verify::fingerprint::{Fingerprint, FingerprintFields, Pattern, name_problem};
+use candor_verify::fingerprint::{Fingerprint, FingerprintFields, Pattern};
 use candor_verify::ids::{RequestId, Seq, TreeSize};
+use candor_verify::internal::name_problem;
+use candor_verify::internal::{
+    AttestationExt as _, BodyExt as _, FieldErrorExt as _, MetadataExt as _, ObjectView,
+    TEXT_LEN_USUAL, contents_problem, media_type_problem, number_problem, record_problem,
+    text_problem,
+};
 use candor_verify::time::Micros;
 
 /// The values that the leader assigns to a command, shared by all its items.

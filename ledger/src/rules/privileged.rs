@@ -1,12 +1,12 @@
 //! The records that need the right `write`, because they lead to erasure or silence what was found.
 //! Nodes check this on admission. No rule reads it.
 
-use candor_verify::entry::{Subject, expiry};
+use candor_verify::entry::Subject;
+use candor_verify::internal::stubs;
 
-use super::erasure_request;
 use super::roles::{self, Role};
-use super::settings;
 use super::state::HOLD_KIND;
+use super::{erasure_request, settings};
 
 /// The kind of the records that retract imported ones.
 pub const RETRACTION_KIND: &str = "import_retraction";
@@ -22,7 +22,7 @@ pub fn action<'r>(
 ) -> Option<&'static str> {
     match role(kind, text) {
         Some(Role::Administer) if kind == settings::KIND => Some("changing the settings"),
-        Some(Role::Administer) if kind == expiry::CONFIRMATION_KIND => {
+        Some(Role::Administer) if kind == stubs::CONFIRMATION_KIND => {
             Some("confirming the retention settings")
         }
         Some(Role::Administer) => Some("changing a role"),
@@ -43,8 +43,8 @@ pub fn role<'r>(kind: &str, text: impl Fn(&str) -> Option<&'r str>) -> Option<Ro
         FINDING_KIND if !matches!(text("step"), Some("assign" | "note" | "reopen")) => {
             Some(Role::Resolve)
         }
-        expiry::CONFIRMATION_KIND | roles::KIND | settings::KIND => Some(Role::Administer),
-        _ if expiry::is_kind(kind) => Some(Role::Expire),
+        stubs::CONFIRMATION_KIND | roles::KIND | settings::KIND => Some(Role::Administer),
+        _ if stubs::is_kind(kind) => Some(Role::Expire),
         _ => None,
     }
 }

@@ -9,6 +9,7 @@ use candor_verify::canonical::{Object, Value};
 use candor_verify::digest::{DigestAlgorithm, TaggedDigest};
 use candor_verify::entry::tenant::{self, Change, KEY_FIELD, PERSONS_FIELD, Register};
 use candor_verify::entry::{Body, RecordAdd, Subject, reserved};
+use candor_verify::internal::FieldErrorExt as _;
 
 use super::allowed::{RULES_V4, RULES_V6};
 use super::operation::RequestError;

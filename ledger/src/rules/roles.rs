@@ -9,8 +9,8 @@ use std::fmt;
 
 use candor_verify::canonical::{Object, Value};
 use candor_verify::entry::{Body, Entry, Subject};
-use candor_verify::fingerprint::name_problem;
 use candor_verify::ids::Seq;
+use candor_verify::internal::{ObjectExt as _, name_problem};
 use candor_verify::time::Micros;
 
 /// The decision id under which a tenant's roles are recorded.

@@ -12,9 +12,9 @@
 use candor_verify::checkpoint::{Checkpoint, CheckpointError, CosignerPublic, parse_cosigner_name};
 use candor_verify::entry::ATTEST_CONTEXT;
 use candor_verify::ids::NodeId;
-use candor_verify::note::{NoteSignature, VerifierKey, cosigned_message};
-use candor_verify::signature::{Algorithm, KeyError, PublicKey};
-use candor_verify::signature::{KeySet, KeySetError, SUITE_1, check_origin};
+use candor_verify::internal::{check_origin, cosigned_message};
+use candor_verify::note::{NoteSignature, VerifierKey};
+use candor_verify::signature::{Algorithm, KeyError, KeySet, KeySetError, PublicKey, SUITE_1};
 
 mod ed25519;
 mod file;

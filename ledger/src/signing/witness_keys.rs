@@ -1,8 +1,9 @@
 //! Secret keys for witnessing: the log's head key, and a witness's key for cosignatures.
 
 use candor_verify::head::Head;
-use candor_verify::note::{Note, NoteSignature, VerifierKey, cosigned_message};
-use candor_verify::signature::{Algorithm, KeySetError, check_origin};
+use candor_verify::internal::{check_origin, cosigned_message};
+use candor_verify::note::{Note, NoteSignature, VerifierKey};
+use candor_verify::signature::{Algorithm, KeySetError};
 use zeroize::Zeroizing;
 
 use super::file::{SecretFile, render};

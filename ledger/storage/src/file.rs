@@ -235,6 +235,7 @@ fn remove_stale_files_once(directory: &Path) {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
+    use std::io::ErrorKind;
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;

@@ -5,7 +5,8 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use candor_ledger::index::{Blob, Storage, is_log_file};
+use candor_ledger::index::{Blob, Storage};
+use candor_ledger::internal::is_log_file;
 
 use crate::file::{self, AtomicWrite};
 

@@ -10,7 +10,6 @@
 //!
 //! Without features the crate has no dependencies. Only `objects` and `s3` need a runtime.
 #![forbid(unsafe_code)]
-#![warn(missing_docs)]
 
 #[cfg(feature = "objects")]
 mod archive;
@@ -22,14 +21,12 @@ pub mod file;
 #[cfg(feature = "index")]
 pub mod index;
 #[cfg(feature = "objects")]
-#[doc(hidden)]
 pub mod mount;
 #[cfg(feature = "s3")]
 mod remote;
 #[cfg(feature = "objects")]
 mod storage;
 #[cfg(unix)]
-#[doc(hidden)]
 pub mod volume;
 #[cfg(feature = "wrapping")]
 pub mod wrapping;
@@ -39,7 +36,6 @@ pub use bucket::{Bucket, Version};
 #[cfg(feature = "s3")]
 pub use remote::Remote;
 #[cfg(feature = "objects")]
-#[doc(hidden)]
 pub use storage::Probed;
 #[cfg(feature = "objects")]
 pub use {archive::Archive, storage::Storage};

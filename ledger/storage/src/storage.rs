@@ -85,7 +85,6 @@ impl Storage {
     }
 
     /// Same as [`Storage::open`] with `create`.
-    #[doc(hidden)]
     pub fn open_locked(name: &str) -> anyhow::Result<Self> {
         Self::open(name, true)
     }
@@ -136,7 +135,6 @@ impl Storage {
     }
 
     /// Lists the names of the folders at the top. It is empty if the store has no such call.
-    #[doc(hidden)]
     #[cfg_attr(
         not(feature = "s3"),
         expect(clippy::unused_async, reason = "only a bucket is asked")
@@ -164,7 +162,6 @@ impl Storage {
     }
 
     /// Fails if a directory or its disk has gone. A write would create it again, on another disk.
-    #[doc(hidden)]
     pub fn require_present(&self) -> anyhow::Result<()> {
         let Some(point) = &self.mount_point else {
             return Ok(());
@@ -218,7 +215,6 @@ impl Storage {
     }
 
     /// Returns whether [`Self::create`] failed because the store has no conditional writes at all.
-    #[doc(hidden)]
     pub fn lacks_conditional_writes(error: &anyhow::Error) -> bool {
         let is_declared = matches!(error.downcast_ref(), Some(Error::NotImplemented { .. }));
         let text = format!("{error:#}");

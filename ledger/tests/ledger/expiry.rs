@@ -3,11 +3,12 @@
 use candor_ledger::canonical::Object;
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::{Body, Entry, EntryError, RecordAdd, RulesChange, Subject};
-use candor_ledger::expiry::{
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::{
     Accounting, Declared, ExpiredSet, Expiring, ExpiryRecord, Obstacle, Positions, Removal, Stub,
     Totals, hashes_of, to_request,
 };
-use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::{ObjectExt as _, ReplayExt as _};
 use candor_ledger::replay::{LedgerReport, Replay};
 use candor_ledger::rules::{AddRecord, Operation, RULES_V5, Request};
 use candor_ledger::tree::leaf_hash;

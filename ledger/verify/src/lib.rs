@@ -47,13 +47,15 @@
 //! | `entry` | one line of the ledger |
 //! | `audit` | receipts, evidence, contents, exports, and their verdicts |
 //!
-//! Items that are hidden from this documentation exist for `candor-ledger` and are not a stable API.
+//! The hidden module `internal` exists for Candor's own crates, and is not a stable API.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
 mod audit;
 pub mod entry;
 mod format;
+#[doc(hidden)]
+pub mod internal;
 pub mod tree;
 mod trust;
 
@@ -69,13 +71,7 @@ pub use trust::{checkpoint, head, note, policy};
 ///
 /// Start with [`verify::verify_evidence_with_contents`].
 pub mod contents {
-    #[doc(hidden)]
-    pub use crate::audit::contents::{cipher, output, packing, piece};
     pub use crate::audit::evidence::disclosed::DisclosedRecord;
-    #[doc(hidden)]
-    pub use crate::audit::evidence::disclosed::{export_request_id, is_export};
-    #[doc(hidden)]
-    pub use crate::audit::verify::contents::UNBOUND_CAVEAT;
     pub use crate::audit::verify::contents::{Content, Contents};
 }
 
@@ -90,8 +86,6 @@ pub use audit::index;
 
 /// Public keys and signatures.
 pub mod signature {
-    #[doc(hidden)]
-    pub use crate::trust::keyset::check_origin;
     pub use crate::trust::keyset::{KeySet, KeySetError, ORIGIN_LEN_MAX, SUITE_1};
     pub use crate::trust::signature::{Algorithm, InvalidSignature, KeyError, PublicKey};
 }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use candor_ledger::canonical::{self, Value};
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::{NodeId, Seq, TreeSize};
+use candor_ledger::internal::{ObjectExt as _, ValueExt as _};
 use candor_ledger::rules;
 use candor_ledger::time::Micros;
 use parking_lot::{Mutex, RwLock};

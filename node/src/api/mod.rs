@@ -14,7 +14,6 @@ pub(crate) mod rates;
 mod saved;
 pub mod serve;
 mod token_changes;
-#[doc(hidden)]
 pub mod token_expiry;
 pub(crate) mod token_history;
 pub mod tokens;

@@ -6,7 +6,7 @@ use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use candor_ledger::recovery;
+use candor_ledger::internal::recovery;
 use candor_ledger::time::Micros;
 
 /// Longest tenant or actor name.

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use candor_proto::STREAM_RESETS_MAX;
 use candor_proto::access_v1::access_service_server::AccessServiceServer;
 use candor_proto::access_v1::token_service_server::TokenServiceServer;
 use candor_proto::audit_v1::audit_service_server::AuditServiceServer;
@@ -13,6 +12,7 @@ use candor_proto::cache_v1::result_service_server::ResultServiceServer;
 use candor_proto::cluster_v1::cluster_service_server::ClusterServiceServer;
 use candor_proto::cluster_v1::key_service_server::KeyServiceServer;
 use candor_proto::coalesce::CoalescingStream;
+use candor_proto::internal::STREAM_RESETS_MAX;
 use candor_proto::raft_v1::peer_service_server::PeerServiceServer;
 use candor_proto::record_v1::erasure_service_server::ErasureServiceServer;
 use candor_proto::record_v1::gateway_service_server::GatewayServiceServer;

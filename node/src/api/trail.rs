@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use candor_ledger::canonical::Value;
 use candor_ledger::ids::NodeId;
+use candor_ledger::internal::ValueExt as _;
 use candor_ledger::time::Micros;
 use parking_lot::Mutex;
 use tokio::time::Instant;

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use candor_ledger::entry::Op;
-use candor_ledger::expiry::{ExpiredSet, Stub};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::{ExpiredSet, Stub};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 

@@ -6,7 +6,7 @@
 use std::io;
 
 use candor_ledger::entry::Subject;
-use candor_ledger::recovery::ACTOR;
+use candor_ledger::internal::recovery::ACTOR;
 use candor_ledger::rules::{EraseValue, Operation};
 use serde::{Deserialize, Serialize};
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::{NodeId, RequestId};
+use candor_ledger::internal::{ObjectExt as _, ValueExt as _};
 use candor_ledger::rules::{AddRecord, Operation};
 
 use crate::env::Env;

@@ -3,7 +3,6 @@
 pub(crate) mod archiver;
 mod bookmark;
 pub(crate) mod compactor;
-#[doc(hidden)]
 pub mod continuation;
 pub mod events;
 pub mod genesis;

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Body, Entry, RecordAdd, Revocation, Subject, SupersedeBy, tenant};
-use candor_ledger::recovery::{ACTOR, DRILL_ACTOR};
+use candor_ledger::internal::ValueExt as _;
+use candor_ledger::internal::recovery::{ACTOR, DRILL_ACTOR};
 use candor_ledger::rules::roles::{self, RoleChange};
-use candor_ledger::rules::settings;
 use candor_ledger::rules::{
     AddRecord, EraseValue, HOLD_KIND, ModelSupersede, Operation, Outcome, RULES_V2, RULES_V4,
-    Request, Response, Revoke, StateView as _, Supersede,
+    Request, Response, Revoke, StateView as _, Supersede, settings,
 };
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};

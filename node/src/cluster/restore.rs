@@ -50,7 +50,6 @@ const WRITTEN_NAMES: [&str; 12] = [
     "values-erasing",
 ];
 /// The start of the name of the directory in which `candor backup restore` collects later entries.
-#[doc(hidden)]
 pub const SCRATCH_PREFIX: &str = "candor-rehearsal-";
 
 /// The reason why a restore failed. The partly written directory is unusable.
@@ -166,7 +165,6 @@ impl<E: Env> Restore<E> {
     }
 
     /// Stores what the node must record about the entries that other copies added.
-    #[doc(hidden)]
     pub fn continuation(&self, continuation: &Continuation) -> Result<(), RestoreError> {
         if continuation.is_drill {
             self.env

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use candor_ledger::expiry::Stub;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::Stub;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::members::Cluster;

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use candor_ledger::checkpoint::{self, Checkpoint, majority};
 use candor_ledger::entry::{Body, Entry, Genesis};
 use candor_ledger::ids::{NodeId, Seq, TreeSize};
+use candor_ledger::internal::{ChangesExt as _, check_cosigners, decide_with};
 use candor_ledger::note::Note;
 use candor_ledger::rules::{self, Item, LogState, Operation, Outcome, Request, Ruling, ValueName};
 use candor_ledger::signature::KeySet;
@@ -25,13 +26,12 @@ use crate::commit::applied::{
 };
 use crate::commit::command::{Batch, BatchItem, Command};
 use crate::commit::consensus::{Consensus, Machine, MachineError, Payload, ProposeError};
-use crate::commit::expiry;
 use crate::commit::keyring::{KeySetId, Keyring};
 use crate::commit::manifest::Manifest;
 use crate::commit::marker_queue::MarkerQueue;
-use crate::commit::outcome;
 use crate::commit::proposer::Propose;
 use crate::commit::snapshots::SnapshotRegistry;
+use crate::commit::{expiry, outcome};
 use crate::data::position::LogPos;
 use crate::data::queries;
 use crate::data::shared_state::SharedState;
@@ -249,7 +249,7 @@ impl<E: Env> LedgerMachine<E> {
 
         let decide = |state: &SharedState| {
             let view = state.read();
-            rules::decide_with(&*view, &batch.stamp, &items, batch.closes, &forgotten)
+            decide_with(&*view, &batch.stamp, &items, batch.closes, &forgotten)
                 .map_err(ApplyError::from)
         };
         let decision = match decide(&self.state) {
@@ -409,7 +409,7 @@ impl<E: Env> LedgerMachine<E> {
         // The leader's callers wait for this, and its signer has verified the log signatures.
         let verified = match Checkpoint::parse(&note.text) {
             Ok(own) if self.keyring.is_own_note(text) => {
-                checkpoint::check_cosigners(&note, own, &keys, &cosigners)
+                check_cosigners(&note, own, &keys, &cosigners)
             }
             _ => checkpoint::verify_note(&note, &keys, &cosigners),
         };

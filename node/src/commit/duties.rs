@@ -2,7 +2,7 @@
 
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::tenant;
-use candor_ledger::expiry;
+use candor_ledger::internal::expiry;
 use candor_ledger::rules::{HOLD_KIND, Operation, erasure_request, roles, settings};
 
 /// The kinds that the console records before a retention run erases anything.
@@ -21,7 +21,7 @@ pub(crate) fn adds_data(operation: &Operation) -> bool {
                 || erasure_request::is_request(&add.subject, &add.kind);
             !is_duty
         }
-        Operation::Get(get) => get.fingerprint.0 != sha3_256(candor_proto::READ_BARRIER),
+        Operation::Get(get) => get.fingerprint.0 != sha3_256(candor_proto::internal::READ_BARRIER),
         Operation::Set(_) => true,
         _ => false,
     }

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use candor_ledger::entry::{Body, Entry};
-use candor_ledger::expiry::{DECLARATION_KIND, ExpiryRecord, Forgotten, REMOVAL_KIND};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::{DECLARATION_KIND, ExpiryRecord, Forgotten, REMOVAL_KIND};
 use candor_ledger::rules::{Item, Operation};
 
 /// Takes the [`Forgotten`] of each declaration and removal out of a command's values, by its item.

@@ -7,9 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Entry, Subject};
-use candor_ledger::expiry::Positions;
 use candor_ledger::ids::Seq;
-use candor_ledger::owned::provisional_id;
+use candor_ledger::internal::HoldsExt as _;
+use candor_ledger::internal::expiry::Positions;
+use candor_ledger::internal::owned::provisional_id;
 use candor_ledger::rules::{
     self, HOLD_KIND, HoldFact, Holds, Index, Key, LegalHold, Prefix, RULES_V2, ViewError,
 };

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::ExpiredSet;
 
 use crate::data::store::{LedgerReader, StoreError};
 use crate::env::Disk;

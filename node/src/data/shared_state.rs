@@ -3,8 +3,9 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::ids::TreeSize;
+use candor_ledger::internal::ChangesExt as _;
+use candor_ledger::internal::expiry::ExpiredSet;
 use candor_ledger::rules::{Changes, ViewError};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;

@@ -116,13 +116,11 @@ impl WriteGate {
     }
 
     /// Notes that the directory is a copy, whose first entry would start a second history.
-    #[doc(hidden)]
     pub fn mark_copy(&self) {
         self.is_copy.store(true, Ordering::Relaxed);
     }
 
     /// Returns whether [`Self::mark_copy`] was called.
-    #[doc(hidden)]
     pub fn is_copy(&self) -> bool {
         self.is_copy.load(Ordering::Relaxed)
     }

@@ -15,12 +15,9 @@
     reason = "this module wraps the calls that .clippy.toml bans elsewhere"
 )]
 
-#[doc(hidden)]
 pub mod gate;
-#[doc(hidden)]
 pub mod host;
 mod objects;
-#[doc(hidden)]
 pub mod offline;
 pub(crate) mod probe;
 pub(crate) mod process;
@@ -29,7 +26,6 @@ pub mod real;
 mod real_objects;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
-#[doc(hidden)]
 pub mod simulated_clock;
 mod task;
 #[cfg(test)]
@@ -67,13 +63,11 @@ pub trait Env: Clone + Send + Sync + 'static {
 
     /// Reads the wall clock that is checked for steps and against the peers' clocks. It differs
     /// from [`Env::wall`] only while a development ledger follows a simulated clock.
-    #[doc(hidden)]
     fn system_wall(&self) -> Micros {
         self.wall()
     }
 
     /// Returns the gate, if the node belongs to the server of a ledger's directory.
-    #[doc(hidden)]
     fn gate(&self) -> Option<&gate::WriteGate> {
         None
     }

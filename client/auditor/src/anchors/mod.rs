@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 use candor_ledger::anchoring::{TimestampError, VerifiedTimestamp};
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::escape::escaped;
+use candor_ledger::internal::clock::ahead;
 use candor_ledger::note::Note;
 use candor_ledger::policy::TimestampAuthority;
 use candor_ledger::replay::{LedgerReport, Replay};
 use candor_ledger::time::Micros;
-use candor_ledger::verify::clock::ahead;
 use candor_ledger::verify::{Fault, Finding, Outcome};
 
 use self::source::AnchorFile;

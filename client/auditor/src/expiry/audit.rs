@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::Entry;
-use candor_ledger::expiry::{Declared, Expiry, Stub};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::{Declared, Expiry, Stub};
+use candor_ledger::internal::{ReadEntryExt as _, ReplayExt as _};
 use candor_ledger::replay::{ReadEntry, RecordText, Replay};
 use candor_ledger::rules::{roles, settings};
 use candor_ledger::tree::NodeHash;

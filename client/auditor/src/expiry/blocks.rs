@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use candor_ledger::expiry::leaf_of;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::leaf_of;
 use candor_ledger::tile::{TILE_LEVELS, TILE_WIDTH};
 use candor_ledger::tree::{Frontier, NodeHash};
 

@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::escape::escaped;
-use candor_ledger::expiry::{Count, Declared, ExpiredSet, Expiring, Stub};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::{Count, Declared, ExpiredSet, Expiring, Stub};
 use candor_ledger::verify::Finding;
 
 use crate::pages::{Lines, Page};

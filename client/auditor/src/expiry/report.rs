@@ -1,6 +1,6 @@
 //! What has expired, and on whose word.
 
-use candor_ledger::expiry::{Count, Expiry};
+use candor_ledger::internal::expiry::{Count, Expiry};
 use serde_json::{Value, json};
 
 /// Who saw that an expiry was due, from the weakest to the strongest.

@@ -105,7 +105,7 @@ fn configured_policy(file: &Path) -> Result<(PathBuf, String), ReadError> {
     let path = match candor_client::find_config(None) {
         Ok(path) => path,
         Err(_) if crate::directory::is_served(file) => file.join("client.toml"),
-        Err(_) => candor_client::owner::find_config(None)
+        Err(_) => candor_client::internal::owner::find_config(None)
             .map_err(|_| ReadError::new("--trust".as_ref(), missing))?,
     };
     let config =

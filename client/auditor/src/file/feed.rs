@@ -2,18 +2,19 @@
 
 use std::io::{self, BufRead, Read as _};
 
-use candor_ledger::anchoring::{AuditOptions, Observations, OutsideProofs};
+use candor_ledger::anchoring::{AuditOptions, OutsideProofs};
 use candor_ledger::digest::{DigestAlgorithm, TaggedDigest};
 use candor_ledger::escape::escaped;
-use candor_ledger::expiry::Stub;
 use candor_ledger::head::Head;
 use candor_ledger::ids::TreeSize;
+use candor_ledger::internal::caveat::Caveat;
+use candor_ledger::internal::expiry::Stub;
+use candor_ledger::internal::known_trees::not_witnessed;
+use candor_ledger::internal::{Observations, TaggedDigestExt as _};
 use candor_ledger::note::NOTE_LEN_MAX;
 use candor_ledger::policy::Policy;
 use candor_ledger::text;
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
-use candor_ledger::verify::caveat::Caveat;
-use candor_ledger::verify::known_trees::not_witnessed;
 use candor_ledger::verify::{Fault, Finding};
 use serde::Deserialize;
 

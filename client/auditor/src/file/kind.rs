@@ -5,7 +5,7 @@ use std::{fmt, fs, io};
 
 use candor_ledger::export::{ENTRIES_FILE, EXPORT_FILE};
 use candor_ledger::head::Head;
-use candor_ledger::text::without_bom;
+use candor_ledger::internal::without_bom;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 

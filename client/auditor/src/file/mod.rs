@@ -42,7 +42,6 @@ mod renewable;
 mod verdict;
 
 pub use args::FileArgs;
-#[doc(hidden)]
 pub use renewable::Renewable;
 
 /// Enough to see the second line of a file that starts with the longest entry or checkpoint.

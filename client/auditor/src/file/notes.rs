@@ -2,18 +2,17 @@
 
 use std::path::{Path, PathBuf};
 
-use candor_ledger::anchoring::{
-    AuditOptions, LinkedTimestamp, Observations, OutsideProofs, OutsideReport,
-};
+use candor_ledger::anchoring::{AuditOptions, LinkedTimestamp, OutsideProofs, OutsideReport};
 use candor_ledger::escape::escaped;
 use candor_ledger::head::Head;
 use candor_ledger::ids::TreeSize;
+use candor_ledger::internal::Observations;
+use candor_ledger::internal::algorithms::head_retired;
+use candor_ledger::internal::caveat::Caveat;
+use candor_ledger::internal::clock::{ClockCheck, check_dates};
+use candor_ledger::internal::known_trees::{read_head, rewritten};
 use candor_ledger::policy::{GENESIS_SIZE, Policy};
 use candor_ledger::time::Micros;
-use candor_ledger::verify::algorithms::head_retired;
-use candor_ledger::verify::caveat::Caveat;
-use candor_ledger::verify::clock::{ClockCheck, check_dates};
-use candor_ledger::verify::known_trees::{read_head, rewritten};
 use candor_ledger::verify::{CheckpointVerdict, Fault, Finding, verify_checkpoint};
 use candor_report::summary::Age;
 

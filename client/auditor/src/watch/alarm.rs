@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::text::base64;
+use candor_ledger::internal::base64;
 use candor_ledger::tree::{NodeHash, consistency_path, inclusion_path, root_at};
 use parking_lot::Mutex;
 

@@ -9,9 +9,9 @@ use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::entry::Entry;
 use candor_ledger::head::Head;
+use candor_ledger::internal::clock::{ClockCheck, add_new, ahead, stored_head};
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::Finding;
-use candor_ledger::verify::clock::{ClockCheck, add_new, ahead, stored_head};
 use candor_runtime::now;
 
 use super::keys::WatcherKeys;

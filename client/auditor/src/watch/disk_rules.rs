@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use candor_ledger::entry::Entry;
-use candor_ledger::expiry::Stub;
+use candor_ledger::internal::expiry::Stub;
 use candor_ledger::rules::{EvolveError, ViewError};
 
 use super::expiries::Expiries;

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use candor_ledger::entry::{Entry, Op};
-use candor_ledger::expiry::{Declared, ExpiredSet, leaf_of};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::{Declared, ExpiredSet, leaf_of};
 use candor_ledger::tree::{NodeHash, Nodes as _, root_at};
 use memchr::memmem::Finder;
 

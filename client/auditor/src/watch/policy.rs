@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use candor_ledger::checkpoint::{Checkpoint, CosignerPublic};
 use candor_ledger::entry::{Body, Entry, Member, MemberChange};
 use candor_ledger::ids::NodeId;
+use candor_ledger::internal::PolicyExt as _;
+use candor_ledger::internal::notes::check_note;
 use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::succession::PolicyFollower;
-use candor_ledger::verify::notes::check_note;
 use serde::{Deserialize, Serialize};
 
 use super::error::WatchError;

@@ -8,9 +8,9 @@ use std::fs;
 use std::io::ErrorKind;
 
 use candor_ledger::head::Head;
+use candor_ledger::internal::recovery::abandoned_from;
 use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
-use candor_ledger::recovery::abandoned_from;
 use candor_ledger::tree::root_at;
 
 use super::error::WatchError;

@@ -2,8 +2,9 @@
 //! grows with the number of subjects.
 
 use candor_ledger::entry::{Body, Entry};
-use candor_ledger::expiry::{Context, Stub};
 use candor_ledger::ids::TreeSize;
+use candor_ledger::internal::expiry::{Context, Stub};
+use candor_ledger::internal::{evolve_stub, evolve_with};
 use candor_ledger::rules::{
     self, Changes, EvolveError, HoldFact, Holds, Key, LogState, Prefix, RULES_NEWEST, Record,
     StateView, ViewError,
@@ -49,7 +50,7 @@ pub(super) fn apply(
         Body::Erase(erase) => holds_on(store, &entry.tenant, erase.digest)?,
         _ => Holds::default(),
     };
-    let changes = rules::evolve_with(&View { store, holds }, entry, line, context)?;
+    let changes = evolve_with(&View { store, holds }, entry, line, context)?;
     put_changes(store, &changes);
 
     for key in changes.hold_facts().iter().flat_map(keys_of) {
@@ -62,7 +63,7 @@ pub(super) fn apply(
 
 /// Applies the next stub.
 pub(super) fn apply_stub(store: &mut Store, stub: &Stub) -> Result<(), EvolveError> {
-    let changes = rules::evolve_stub(&view(store), stub)?;
+    let changes = evolve_stub(&view(store), stub)?;
     put_changes(store, &changes);
     Ok(())
 }

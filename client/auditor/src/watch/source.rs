@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use candor_client::internal::SourceExt as _;
 use candor_client::{Environment, Error, ErrorCode, TlsFiles};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::{Seq, TreeSize};

@@ -5,8 +5,8 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::Command;
 
-use candor_ledger::expiry::{UNJUDGED, VIOLATION};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::{UNJUDGED, VIOLATION};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::{Value, json};

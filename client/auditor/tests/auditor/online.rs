@@ -6,8 +6,8 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::OnceLock;
 use std::thread;
 
-use candor_ledger::expiry::leaf_of;
 use candor_ledger::ids::TreeSize;
+use candor_ledger::internal::expiry::leaf_of;
 use candor_ledger::tile::{TileId, TileKind, push_to_bundle};
 use candor_ledger::tree::Frontier;
 use serde_json::Value;

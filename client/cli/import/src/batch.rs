@@ -5,7 +5,8 @@ use std::mem;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use candor_client::{Client, NewRecord, StoredForm};
+use candor_client::internal::{ClientExt as _, StoredForm};
+use candor_client::{Client, NewRecord};
 use candor_records::file::{PackedRow, Row};
 use candor_records::schema::{RecordKind, field};
 use candor_records::{MappedRecord, MappedRow};

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use candor_client::internal::{Joining, move_to_cases};
-use candor_client::{
-    Client, Error, ExportSurvey, ImportCheck, ImportedFile, NewRecord, Repetition, RowChange,
-    RowConflict,
+use candor_client::internal::{
+    ClientExt as _, ExportSurvey, ImportCheckExt as _, Joining, Repetition, move_to_cases,
 };
+use candor_client::{Client, Error, ImportCheck, ImportedFile, NewRecord, RowChange, RowConflict};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use candor_records::file::Row;

@@ -4,9 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{Client, Error, NewRecord, Search};
 use candor_ledger::entry::Subject;
-use candor_ledger::expiry::{self, CACHED, Declaration, ExpiryRecord, REQUESTS};
+use candor_ledger::internal::expiry::{self, CACHED, Declaration, ExpiryRecord, REQUESTS};
 use candor_records::schema::{RecordKind, field};
 
 /// The newest month of which a case has expired, by the model's stored name.

@@ -20,7 +20,6 @@ mod spool;
 mod summary;
 mod upload;
 
-#[doc(hidden)]
 pub use self::{
     check::{Choices, OnChange},
     input::Input,
@@ -30,7 +29,6 @@ pub use self::{
 };
 
 /// The receiver of what an import reports while it runs.
-#[doc(hidden)]
 pub trait Reporter: Send + Sync {
     /// Takes a line for the user, such as the reason why the import waits.
     fn notice(&self, text: &str);
@@ -40,7 +38,6 @@ pub trait Reporter: Send + Sync {
 }
 
 /// The progress of one pass over the rows.
-#[doc(hidden)]
 pub trait Progress: Send + Sync {
     /// Counts further rows as done.
     fn advance(&self, rows: u64);

@@ -4,19 +4,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use candor_client::{Client, ExportSurvey};
+use candor_client::Client;
+use candor_client::internal::ExportSurvey;
 use candor_ledger::escape::escaped;
 use candor_records::Ambiguity;
 use candor_services::human::Count;
 
-use crate::Reporter;
-use crate::batch;
 use crate::check::{Checker, Conflict, Disposition, Pass};
 use crate::expired::ExpiredMonths;
 use crate::input::Input;
 use crate::retry::Retries;
 use crate::spool::SpoolWriter;
 use crate::summary::{Position, Summary};
+use crate::{Reporter, batch};
 
 /// What the ledger says about the rows of one file.
 #[derive(Default)]

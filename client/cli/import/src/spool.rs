@@ -8,7 +8,8 @@ use std::io::{self, Read as _, Seek as _, Write as _};
 
 use anyhow::Context as _;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use candor_client::{Client, NewRecord, StoredForm};
+use candor_client::internal::{ClientExt as _, NewRecordExt as _, StoredForm};
+use candor_client::{Client, NewRecord};
 use candor_ledger::codec::{Malformed, Reader, Writer};
 use candor_records::file::PackedRow;
 use tokio::sync::mpsc;

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-use candor_client::{NewRecord, UnmatchedOutcomes};
+use candor_client::NewRecord;
+use candor_client::internal::UnmatchedOutcomes;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::Ambiguity;

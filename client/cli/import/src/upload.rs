@@ -11,10 +11,10 @@ use std::mem;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use candor_client::{
-    BatchSequence, ChangeOptions, Client, Error, ErrorCode, ExportSurvey, NewRecord,
-    PreparedRecords, WaitFor,
+use candor_client::internal::{
+    BatchSequence, ClientExt as _, ExportSurvey, PreparedRecordsExt as _,
 };
+use candor_client::{ChangeOptions, Client, Error, ErrorCode, NewRecord, PreparedRecords, WaitFor};
 use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
 use tokio::sync::mpsc;
@@ -24,11 +24,10 @@ use crate::batch::{self, Batch};
 use crate::check::{Checker, Choices, Disposition, OnChange, Pass};
 use crate::input::Input;
 use crate::lock::{ImportLock, Lease};
-use crate::preflight;
 use crate::retry::Retries;
 use crate::spool::SpoolWriter;
 use crate::summary::Summary;
-use crate::{Progress, Reporter};
+use crate::{Progress, Reporter, preflight};
 
 /// One batch is committed, the next waits on the node, and a third is on its way.
 const WRITES_MAX: usize = 3;

@@ -25,7 +25,6 @@
 //! [`bootstrap()`], which client-only builds also need. The feature `replay` adds the replay of
 //! a recorded trace, and `dev` the cluster of `candor dev` with its demo and sample data.
 #![forbid(unsafe_code)]
-#![warn(missing_docs)]
 
 use std::time::Duration;
 
@@ -40,7 +39,6 @@ mod provision;
 #[cfg(feature = "replay")]
 pub mod replay;
 #[cfg(feature = "dev")]
-#[doc(hidden)]
 pub mod serve;
 
 pub use bootstrap::{bootstrap, bootstrap_replacing, member_from_identity};

@@ -5,7 +5,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use candor_client::{Client, LedgerDirectory, owner};
+use candor_client::Client;
+use candor_client::internal::{ClientExt as _, LedgerDirectory, owner};
 use candor_services::anchor::{NewParty, PartyKind, add_party};
 use clap::{ArgGroup, Args};
 use serde_json::json;

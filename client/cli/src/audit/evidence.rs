@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::bail;
-use candor_client::internal::{Verb, cases_to_export};
+use candor_client::internal::{ClientExt as _, Verb, cases_to_export};
 use candor_client::{
     AuditTrail, Client, ErrorCode, EvidenceSet, GetOptions, Lookup, Moment, PastOutcome, TenantKey,
     WaitFor,
@@ -208,7 +208,7 @@ async fn outputs_evidence(
     let entry = args.entry.map(Seq);
     let file = client.evidence_with_outputs(fingerprint, entry, anchors);
     let file = file.await?;
-    for warning in candor_client::unproved_outputs(&file, entry) {
+    for warning in candor_client::internal::unproved_outputs(&file, entry) {
         eprintln!("warning: {warning}");
     }
     Ok(file)

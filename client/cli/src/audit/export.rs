@@ -12,11 +12,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
+use candor_client::internal::{ClientExt as _, RangeReaderExt as _};
 use candor_client::{AnchorOptions, Client, RangeItem, VerifiedCheckpoint};
 use candor_ledger::anchoring::OutsideProofs;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::escape::escaped;
-use candor_ledger::expiry::leaf_of;
 use candor_ledger::export::check::{Bound, ExpectedExport, ExportCheck, ExportReport};
 use candor_ledger::export::{
     CHECKPOINT_FILE, DIGESTED_FILES, ENTRIES_FILE, EXPORT_FILE, Export, GENESIS_FILE, MEMBERS_FILE,
@@ -24,6 +24,8 @@ use candor_ledger::export::{
 };
 use candor_ledger::head::Head;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::ExportCheckExt as _;
+use candor_ledger::internal::expiry::leaf_of;
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;

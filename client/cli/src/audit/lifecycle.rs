@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use candor_client::{AuditTrail, TrailEntry};
-use candor_ledger::contents::is_export;
 use candor_ledger::entry::{Body, Entry, Revocation, SemanticMatch, SupersedeBy, Write};
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::FingerprintFields;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::is_export;
 use candor_ledger::policy::Policy;
 use candor_ledger::signature::Algorithm;
 use candor_ledger::time::Micros;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
+use candor_client::internal::ClientExt as _;
 use candor_client::{AuditTrail, ChangeOptions, Moment, VerifiedCheckpoint};
 use candor_ledger::entry::Verdict;
 use candor_ledger::ids::TreeSize;
@@ -154,7 +155,7 @@ pub(crate) fn auditlog(args: &AuditlogArgs, output: Output) -> anyhow::Result<Ex
         if !others.is_empty() {
             eprintln!(
                 "note: this ID also stands for {}",
-                candor_client::list_cases(&others)
+                candor_client::internal::list_cases(&others)
             );
         }
         Ok((timeline, client.current_policy()))

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow};
 use candor_audit::file::Renewable;
+use candor_client::internal::ErrorExt as _;
 use candor_client::{AnchorOptions, Client, Error, EvidenceSet};
 use candor_ledger::escape::escaped;
 use candor_ledger::head::Head;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use candor_client::internal::output_of;
+use candor_client::internal::{ClientExt as _, output_of};
 use candor_client::{
     AuditTrail, Client, Error, ErrorCode, IndexOptions, IndexQuery, RangeItem, Search,
     VerifiedCheckpoint,

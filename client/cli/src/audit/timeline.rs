@@ -2,6 +2,7 @@
 //! the results cached for it.
 
 use anyhow::bail;
+use candor_client::internal::ClientExt as _;
 use candor_client::{AuditTrail, Client, ComplianceReport, Error, ErrorCode, Moment, PastTrail};
 use candor_ledger::entry::{Body, Subject, SupersedeBy};
 use candor_ledger::policy::Policy;

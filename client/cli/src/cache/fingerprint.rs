@@ -11,7 +11,7 @@ use candor_ledger::decimal::Decimal;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::SemanticMatch;
 use candor_ledger::fingerprint::{FieldError, FingerprintFields as Computation};
-use candor_ledger::text::without_bom;
+use candor_ledger::internal::without_bom;
 use candor_ledger::text::{self, TextError};
 use clap::{Args, ValueEnum};
 use serde_json::Value;

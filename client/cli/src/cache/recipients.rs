@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use candor_client::internal::{Answers, recipient_rows};
+use candor_client::internal::{Answers, DeliveryExt as _, PersonIdsExt as _, recipient_rows};
 use candor_client::{Delivery, PersonIds};
 use candor_records::file::spreadsheet;
 use candor_records::timeline::seconds;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use candor_client::LedgerDirectory;
+use candor_client::internal::LedgerDirectory;
 use candor_ledger::escape::escaped;
 use candor_storage::file::parent;
 use serde_json::json;

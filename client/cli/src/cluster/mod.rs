@@ -362,7 +362,7 @@ impl ClusterFlags {
         };
         let nodes = match self.nodes {
             nodes if nodes.is_empty() => {
-                candor_client::owner::find_config(connection.config.as_deref())
+                candor_client::internal::owner::find_config(connection.config.as_deref())
                     .context("no --node given")?;
                 candor_client::Connection::read(&connection.file()?)?.endpoints
             }

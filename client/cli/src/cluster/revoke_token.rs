@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use candor_client::Caller;
 use candor_client::access::messages::Token;
-use candor_client::access::token_hash;
+use candor_client::internal::token_hash;
 use candor_client::operator::messages::RevokeTokenRequest;
 use clap::Args;
 use serde_json::json;

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
+use candor_ledger::internal::base64;
 use candor_ledger::policy::Policy;
-use candor_ledger::text::base64;
 use clap::Args;
 
 use crate::common::anchors::read_certificate;

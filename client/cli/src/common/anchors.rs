@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use candor_audit::{StatedQuestion, VerifiedEvidence};
+use candor_client::internal::{AnchorOptionsExt as _, ClientExt as _};
 use candor_client::{AnchorOptions, AuditTrail, Client, EvidenceSet};
 use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::checkpoint::Checkpoint;
@@ -47,7 +48,7 @@ impl AnchorArgs {
     pub(crate) fn options(&self) -> anyhow::Result<AnchorOptions> {
         let mut options = AnchorOptions::default();
         options.wait = self.wait_for_witness;
-        options.on_warning = Some(|warning| eprintln!("warning: {warning}"));
+        options.set_on_warning(|warning| eprintln!("warning: {warning}"));
         for path in &self.since {
             let invalid = || format!("`{}` is not a checkpoint", path.display());
             let note = Note::parse(read_text(path)?.as_bytes()).with_context(invalid)?;
@@ -90,7 +91,7 @@ impl AnchorArgs {
             eprintln!("warning: {warning}");
         }
         if with_contents {
-            for warning in candor_client::outputs_in_cache(&file) {
+            for warning in candor_client::internal::outputs_in_cache(&file) {
                 eprintln!("warning: {warning}");
             }
         } else {

@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use candor_client::internal::ErrorExt as _;
 use candor_client::{ConfigError, Error, ErrorCode, KeyError};
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::FieldError;

@@ -7,6 +7,7 @@ use std::io::{self, BufRead as _, BufReader};
 use std::path::Path;
 
 use candor_audit::later_change_warning;
+use candor_client::internal::ClientExt as _;
 use candor_client::{Client, Error, Search};
 use candor_ledger::entry::{Entry, Subject, tenant};
 use candor_ledger::export::ENTRIES_FILE;

@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use candor_client::{Environment, LedgerDirectory, LocalLedger};
+use candor_client::internal::LedgerDirectory;
+use candor_client::{Environment, LocalLedger};
 use candor_storage::file::parent;
 
 /// The ledger that this command has opened. A command has one configuration.

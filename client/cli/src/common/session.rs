@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use candor_client::internal::is_described_by_variables;
-use candor_client::owner::{find_config, other_config};
+use candor_client::internal::owner::{find_config, other_config};
 use candor_client::{Client, ClientBuilder, Config, ConfigError, Error, KeyError, TlsFiles};
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::Fingerprint;

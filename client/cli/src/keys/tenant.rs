@@ -264,7 +264,7 @@ fn write_auditor_ring(
 ) -> anyhow::Result<ExitCode> {
     let (path, wrapping) = match ring {
         Some(path) => (path, Wrapping::default()),
-        None => configured_ring(&candor_client::owner::find_config(config)?)?,
+        None => configured_ring(&candor_client::internal::owner::find_config(config)?)?,
     };
     let ring = read_ring(&path, &wrapping)?;
     write_secret(out, &ring.for_auditor().to_secret_text())?;

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::ensure;
+use candor_client::internal::ClientExt as _;
 use candor_client::{ChangeOptions, NewRecord};
 use candor_ledger::escape::escaped;
 use candor_records::mandate::Vocabulary;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::bail;
+use candor_client::internal::ClientExt as _;
 use candor_client::{Client, Search};
 use candor_ledger::entry::{Model, Subject};
 use candor_ledger::escape::escaped;

@@ -6,9 +6,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::ensure;
-use candor_client::{
-    CaseLink, Client, Error, IndexOptions, IndexQuery, Recorded, Search, list_cases,
-};
+use candor_client::internal::list_cases;
+use candor_client::{CaseLink, Client, Error, IndexOptions, IndexQuery, Recorded, Search};
 use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;

@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail, ensure};
+use candor_client::internal::CandidateReviewExt as _;
 use candor_client::{
     Candidate, CandidateReview, Client, Erasure, ErasurePreview, ErasureStatus, ErasureTarget,
     Error, Gap, Remaining, RemainingReason,

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use candor_client::find::{IdQuery, PhraseSearch, RecordFilter, RecordList};
+use candor_client::internal::ClientExt as _;
+use candor_client::internal::find::{IdQuery, PhraseSearch, RecordFilter, RecordList};
 use candor_client::{Client, Recorded, Search};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::escape::escaped;

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::ensure;
+use candor_client::internal::ClientExt as _;
 use candor_client::{Client, ErrorCode, HoldChange};
 use candor_ledger::entry::{Body, Subject};
 use candor_records::names::{self, display_subject};

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
+use candor_client::internal::ClientExt as _;
 use candor_client::{ChangeOptions, Client, NewRecord, Recorded};
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;

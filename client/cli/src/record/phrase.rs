@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use candor_client::Client;
-use candor_client::find::{Hit, PhraseReport, PhraseSearch};
+use candor_client::internal::ClientExt as _;
+use candor_client::internal::find::{Hit, PhraseReport, PhraseSearch};
 use candor_ledger::escape::escaped;
 use candor_records::names;
 use candor_records::phrase::Excerpt;

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
+use candor_client::internal::ClientExt as _;
 use candor_client::{ChangeOptions, Client, Recorded, RetractionPreview, RetractionTarget, Search};
 use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;

@@ -4,8 +4,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::bail;
-use candor_client::find::Reader;
-use candor_client::internal::{Verb, cases_to_export, cases_to_follow, cases_to_show, is_remark};
+use candor_client::internal::find::Reader;
+use candor_client::internal::{
+    CaseSetExt as _, ClientExt as _, StoryExt as _, Verb, cases_to_export, cases_to_follow,
+    cases_to_show, is_remark,
+};
 use candor_client::{Client, ErrorCode, Gap, Recorded, Search, Story};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::escape::escaped;

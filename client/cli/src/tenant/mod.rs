@@ -85,7 +85,7 @@ pub(crate) fn run(mut args: Arguments, output: Output) -> anyhow::Result<ExitCod
         | Command::Quota { flags, .. } => flags,
         Command::Remove(args) => &mut args.flags,
     };
-    flags.prefer(candor_client::owner::OPERATOR);
+    flags.prefer(candor_client::internal::owner::OPERATOR);
 
     session::block_on(async {
         match &args.command {

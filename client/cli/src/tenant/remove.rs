@@ -16,7 +16,7 @@ use candor_client::{
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
-use candor_ledger::owned;
+use candor_ledger::internal::owned;
 use clap::Args;
 use futures::{StreamExt as _, stream};
 use serde_json::json;

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use candor_admin::files::ClientFile;
-use candor_client::{Caller, Connection, KeyRing, LedgerDirectory};
+use candor_client::internal::LedgerDirectory;
+use candor_client::{Caller, Connection, KeyRing};
 use candor_storage::file;
 use zeroize::Zeroizing;
 

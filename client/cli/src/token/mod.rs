@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::bail;
 use candor_client::Caller;
 use candor_client::access::messages::{Token, TokenStatus};
-use candor_client::owner;
+use candor_client::internal::{ClientExt as _, owner};
 use candor_ledger::escape::escaped;
 use clap::{Args, Subcommand};
 use serde_json::json;

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{Client, Search};
 
 use crate::common::{candor, output_text, single_node};

@@ -1,5 +1,6 @@
 //! What an erasure reaches, refuses and reports, with an officer's rights.
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{
     Candidate, CandidateReview, ChangeOptions, Client, Erasure, ErasureGuard, ErasureStatus,
     ErasureTarget, Error, NewRecord, Recorded, RemainingReason, Search, WaitFor, WaitingRecord,

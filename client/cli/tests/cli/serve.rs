@@ -9,10 +9,9 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use candor_client::internal::{DirectoryLock, LedgerDirectory};
 use candor_client::schema::{RecordFields, RecordKind, field};
-use candor_client::{
-    ChangeOptions, Client, Connection, DirectoryLock, LedgerDirectory, LocalLedger, NewRecord,
-};
+use candor_client::{ChangeOptions, Client, Connection, LocalLedger, NewRecord};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use candor_local::WAIT_TIMEOUT;

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use candor_ledger::text::base64;
+use candor_ledger::internal::base64;
 use candor_ledger::tree::empty_root;
 use candor_local::Setup;
 use candor_node::api::principal::Right;

@@ -9,6 +9,7 @@ use candor_client::{Client, NewRecord};
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::ValueExt as _;
 use candor_records::case::Case;
 use candor_records::findings::violations;
 use candor_records::mandate::Question;

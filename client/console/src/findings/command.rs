@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
 use candor_client::Client;
+use candor_client::internal::ClientExt as _;
 use candor_ledger::escape::escaped;
 use candor_records::findings::{Action, Remedy};
 use candor_records::settings::Settings;

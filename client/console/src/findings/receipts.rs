@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use candor_client::internal::ClientExt as _;
 use candor_client::{ChangeOptions, Client, NewRecord};
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;

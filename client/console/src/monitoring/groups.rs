@@ -6,12 +6,13 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context as _, bail, ensure};
-use candor_client::find::{Access, Wanted};
+use candor_client::internal::ClientExt as _;
+use candor_client::internal::find::{Access, Wanted};
 use candor_client::{Client, ErrorCode};
-use candor_ledger::batch_read::RECORDS_MAX;
 use candor_ledger::canonical::Object;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::batch_read::RECORDS_MAX;
 use candor_records::json::parse_erasable_fields;
 use candor_records::privacy::ERASABLE_FIELDS_ROLE;
 use candor_records::view::{value_at, value_text};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use candor_ledger::expiry::{CACHED, REQUESTS, UNJUDGED};
-use candor_ledger::fingerprint::name_problem;
+use candor_ledger::internal::expiry::{CACHED, REQUESTS, UNJUDGED};
+use candor_ledger::internal::name_problem;
 use candor_ledger::time::Micros;
 use candor_records::mandate::Rating;
 use candor_records::names;

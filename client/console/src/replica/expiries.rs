@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use candor_ledger::entry::{Body, Entry};
-use candor_ledger::expiry::{self, Accounting, Declared, ExpiredSet, Expiry};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::{self, Accounting, Declared, ExpiredSet, Expiry};
 
 /// The derived file with the [concerned](Accounting::concerns) lines among the pruned entries.
 pub(super) const PRUNED_FILE: &str = "pruned-expiries";

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use candor_client::{Follower, RangeItem};
 use candor_ledger::entry::{Entry, Op};
-use candor_ledger::expiry::{self, Accounting};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::{self, Accounting};
 use candor_ledger::rules::settings;
 use candor_ledger::tree::Frontier;
 use candor_records::settings::Retention;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use axum::body::Bytes;
-use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::ExpiredSet;
 use datafusion::arrow::array::{ArrayRef, BooleanArray, RecordBatch, StringArray};
 use datafusion::arrow::compute::{concat_batches, nullif};
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;

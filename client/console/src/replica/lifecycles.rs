@@ -14,7 +14,7 @@ use anyhow::Context as _;
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_ledger::verify::lifecycle::LifecycleCheck;
+use candor_ledger::internal::lifecycle::LifecycleCheck;
 use serde::{Deserialize, Serialize};
 
 use super::segment::Segment;

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use candor_client::internal::{ClientExt as _, FollowerExt as _};
 use candor_client::{Client, Follower, RangeItem, VerifiedCheckpoint};
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::recovery::Recovery;
+use candor_ledger::internal::recovery::Recovery;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::Frontier;
 use candor_records::settings::Settings;

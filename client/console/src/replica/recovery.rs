@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{Client, VerifiedCheckpoint};
 use candor_ledger::ids::TreeSize;
-use candor_ledger::recovery::Recovery;
+use candor_ledger::internal::recovery::Recovery;
 use candor_ledger::time::Micros;
 
 use super::segment::Segment;

@@ -13,7 +13,7 @@ use anyhow::{Context as _, ensure};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::{Body, Entry, tenant};
 use candor_ledger::ids::TreeSize;
-use candor_ledger::search_names;
+use candor_ledger::internal::search_names;
 use candor_ledger::tree::{Frontier, NodeHash};
 use datafusion::arrow::array::{BooleanArray, RecordBatch, StringArray};
 use datafusion::arrow::compute::kernels::cmp::eq;

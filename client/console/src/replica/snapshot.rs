@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use candor_client::VerifiedCheckpoint;
 use candor_ledger::entry::{Entry, tenant};
 use candor_ledger::ids::Seq;
-use candor_ledger::recovery::Recovery;
+use candor_ledger::internal::recovery::Recovery;
 use candor_records::schema::RecordKind;
 use candor_records::settings::Settings;
 use tokio::task::block_in_place;

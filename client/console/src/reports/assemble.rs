@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
+use candor_client::internal::{AnchorOptionsExt as _, ClientExt as _};
 use candor_client::{AuditTrail, Client, Error, ErrorCode, RangeItem};
 use candor_ledger::entry::{Entry, Model, Subject};
-use candor_ledger::expiry::{self, ExpiryRecord};
 use candor_ledger::export::hidden_line;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::Name;
+use candor_ledger::internal::expiry::{self, ExpiryRecord};
 use candor_ledger::policy::Policy;
-use candor_ledger::rules::roles;
-use candor_ledger::rules::settings;
+use candor_ledger::rules::{roles, settings};
 use candor_ledger::tree::leaf_hash;
 use candor_records::findings::UNVERSIONED;
 use candor_report::case_file::CaseTally;

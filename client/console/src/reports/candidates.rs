@@ -3,6 +3,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{AuditTrail, Candidate, Client, Story};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow};
+use candor_client::internal::{AnchorOptionsExt as _, ClientExt as _};
 use candor_client::{AuditTrail, Client};
 use candor_ledger::contents::DisclosedRecord;
 use candor_ledger::entry::{Entry, Subject};
@@ -77,7 +78,7 @@ pub(super) async fn fetch(
             person::extract(trail.clone(), &shown)?
         };
         let mut options = anchor_options();
-        options.is_embedded = args.evidence.is_none();
+        options.set_embedded(args.evidence.is_none());
         let file = client.anchor_evidence(evidence, &options).await?.render();
         if let Some(folder) = &args.evidence {
             write(

@@ -6,7 +6,8 @@ use std::ops::RangeInclusive;
 
 use anyhow::{Context as _, anyhow, ensure};
 use candor_client::IndexOptions;
-use candor_client::index_wire::{PeriodRequest, WireCase, WireExcerpt, WireModel};
+use candor_client::internal::ClientExt as _;
+use candor_client::internal::index_wire::{PeriodRequest, WireCase, WireExcerpt, WireModel};
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::index::starts_rules_4;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use candor_client::Client;
 use candor_client::access::messages::{Token, TokenStatus};
+use candor_client::internal::ClientExt as _;
 use candor_ledger::time::Micros;
 use candor_records::settings::Settings;
 use candor_records::zone::Zone;

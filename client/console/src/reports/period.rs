@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use anyhow::Context as _;
-use candor_client::index_wire::{PeriodRequest, WireCase, WireEvents, WireExcerpt, WireModel};
+use candor_client::internal::ClientExt as _;
+use candor_client::internal::index_wire::{
+    PeriodRequest, WireCase, WireEvents, WireExcerpt, WireModel,
+};
 use candor_client::{Client, ErrorCode, IndexOptions};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use candor_client::internal::person_scope;
+use candor_client::internal::{CandidateReviewExt as _, person_scope};
 use candor_client::{AuditTrail, CandidateReason, CandidateReview, Client};
 use candor_ledger::entry::{Body, Entry, tenant};
 use candor_ledger::evidence::{Claim, Evidence};

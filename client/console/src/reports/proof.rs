@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use candor_client::{Client, Connection, Error, IndexOptions, IndexProofs, VerifiedCheckpoint};
+use candor_client::internal::{ClientExt as _, IndexProofs};
+use candor_client::{Client, Connection, Error, IndexOptions, VerifiedCheckpoint};
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{
     By, Excerpt, Group, Leaf, Name, ProvedRegister, RunProof, starts_rules_4,
 };
+use candor_ledger::internal::TaggedDigestExt as _;
 use candor_report::{Completeness, Expired, Gap, Scope};
 use serde_json::json;
 

@@ -1,5 +1,6 @@
 //! Has the ledger record a finished report.
 
+use candor_client::internal::{AnchorOptionsExt as _, ClientExt as _};
 use candor_client::{AnchorOptions, Client};
 use candor_ledger::ids::Seq;
 use candor_report::Bundle;
@@ -7,7 +8,7 @@ use candor_report::Bundle;
 /// Returns the options for the parts of a report. [`add`] warns once for all of them.
 pub(super) fn anchor_options() -> AnchorOptions {
     let mut options = AnchorOptions::default();
-    options.on_warning = Some(|_| ());
+    options.set_on_warning(|_| ());
     options
 }
 

@@ -6,11 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
-use candor_client::ValueToErase;
-use candor_client::internal::output_in;
+use candor_client::internal::{ValueToErase, output_in};
 use candor_ledger::entry::{Body, Entry, Subject};
-use candor_ledger::expiry::RETENTION_REASON;
-use candor_ledger::owned::stored_values;
+use candor_ledger::internal::expiry::RETENTION_REASON;
+use candor_ledger::internal::owned::stored_values;
 use candor_ledger::time::Micros;
 use candor_records::inventory::Inventory;
 use candor_records::transcript::role;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use candor_ledger::expiry::RETENTION_REASON;
+use candor_ledger::internal::expiry::RETENTION_REASON;
 use candor_ledger::time::Micros;
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;

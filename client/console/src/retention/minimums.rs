@@ -7,8 +7,8 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use candor_client::Client;
-use candor_ledger::expiry::DELAY_DAYS;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::DELAY_DAYS;
 use candor_ledger::rules::roles::{Role, Roles};
 use candor_ledger::time::Micros;
 use candor_records::settings::{Retention, Section};

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use candor_client::{
-    AuditTrail, ChangeOptions, Client, ErrorCode, TrailEntry, ValueToErase, WaitFor,
-};
+use candor_client::internal::{ClientExt as _, ValueToErase};
+use candor_client::{AuditTrail, ChangeOptions, Client, ErrorCode, TrailEntry, WaitFor};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_records::inventory::Inventory;

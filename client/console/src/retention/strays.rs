@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use candor_client::Client;
-use candor_client::internal::{self, Rule, Verb};
+use candor_client::internal::{self, ClientExt as _, Rule, Verb};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use tokio::task::block_in_place;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use candor_ledger::expiry::ExpiryRecord;
+use candor_ledger::internal::expiry::ExpiryRecord;
 use candor_ledger::time::Micros;
 use candor_test_support::mock::{self, lock};
 use serde_json::json;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use candor_client::Client;
+use candor_client::internal::ClientExt as _;
 use candor_ledger::escape::escaped;
 use candor_ledger::text;
 use candor_records::settings::{Alerts, Section, Settings};

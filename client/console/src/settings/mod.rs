@@ -6,11 +6,12 @@ use std::fmt;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
+use candor_client::internal::ClientExt as _;
 use candor_client::{ChangeOptions, Client};
 use candor_ledger::entry::RECORD_LEN_MAX;
 use candor_ledger::escape::escaped;
-use candor_ledger::expiry::ExpiryRecord;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::ExpiryRecord;
 use candor_ledger::rules::roles::NOW;
 use candor_records::json::to_canonical;
 use candor_records::settings::{

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use candor_ledger::batch_read;
-use candor_ledger::contents::is_export;
 use candor_ledger::entry::{Body, Entry};
+use candor_ledger::internal::{batch_read, is_export};
 use datafusion::arrow::array::{ArrayRef, AsArray as _, ListArray, StringArray, UInt64Array};
 use datafusion::arrow::datatypes::{DataType, UInt64Type};
 use datafusion::common::exec_err;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use candor_ledger::batch_read::{self, view_request_id};
-use candor_ledger::contents::export_request_id;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Metadata, Subject};
 use candor_ledger::fingerprint::{ExactFields, FingerprintFields};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::batch_read::{self, view_request_id};
+use candor_ledger::internal::export_request_id;
 use candor_ledger::rules::{Get, Operation, ReadContent, Set};
 use candor_test_support::mock::TENANT;
 use datafusion::arrow::array::RecordBatch;

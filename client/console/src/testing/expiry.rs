@@ -6,10 +6,12 @@ use std::time::Duration;
 use anyhow::bail;
 use async_trait::async_trait;
 use axum::body::Bytes;
-use candor_client::ValueToErase;
+use candor_client::internal::ValueToErase;
 use candor_ledger::entry::{Entry, RulesChange};
-use candor_ledger::expiry::{Declared, Expiring, ExpiryRecord, RetentionPolicy, to_request};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::{
+    Declared, Expiring, ExpiryRecord, RetentionPolicy, to_request,
+};
 use candor_ledger::rules::erasure_request::{KIND, is_request};
 use candor_ledger::rules::{
     Admin, Change, EraseValue, Item, Operation, Outcome, RULES_V5, Request,

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use axum::http::HeaderValue;
 use bytes::Bytes;
+use candor_client::internal::{ClientExt as _, Flight, Flights, GATEWAY_REASON, SetItemExt as _};
 use candor_client::{
     Attested, ChangeOptions, Client, Error, Fields, FieldsWithParameters, FingerprintFields,
-    Flight, Flights, GATEWAY_REASON, GetOptions, Lookup, Provenance, SemanticFields, SetItem,
-    SetOptions, WaitFor, WaitingRecord,
+    GetOptions, Lookup, Provenance, SemanticFields, SetItem, SetOptions, WaitFor, WaitingRecord,
 };
 use candor_ledger::entry::{Metadata, MissReason, Model, SemanticMatch};
 use candor_ledger::fingerprint::{self, FieldError, Fingerprint};

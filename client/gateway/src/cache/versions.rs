@@ -58,7 +58,7 @@ impl Versions {
         let current = current.unwrap_or(1);
         (1..current)
             .filter(|number| *number == 1 || number + LATEST_MAX >= current)
-            .map(|number| candor_client::generation(version, number))
+            .map(|number| candor_client::internal::generation(version, number))
             .collect()
     }
 
@@ -75,7 +75,7 @@ impl Versions {
 impl VersionTables {
     fn name(&self, model: &str, version: &str) -> String {
         let number = self.generations.get(&key(model, version));
-        candor_client::generation(version, number.copied().unwrap_or(1))
+        candor_client::internal::generation(version, number.copied().unwrap_or(1))
     }
 }
 

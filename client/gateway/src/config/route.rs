@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use axum::http::HeaderName;
-use candor_ledger::fingerprint::name_problem;
+use candor_ledger::internal::name_problem;
 use candor_records::privacy::{PrivacyPolicy, Storage};
 use reqwest::Url;
 use serde::Deserialize;

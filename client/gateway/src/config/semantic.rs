@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use candor_ledger::fingerprint::name_problem;
+use candor_ledger::internal::name_problem;
 use reqwest::Url;
 use serde::Deserialize;
 

@@ -1,7 +1,8 @@
 //! What a call says about its conversation, as keyed digests. The types are part of the journal's
 //! format, and [`TurnMarks`] of the ledger's.
 
-use candor_client::{Client, LinkSecret};
+use candor_client::Client;
+use candor_client::internal::{ClientExt as _, LinkSecret};
 use candor_records::action::is_unique_id;
 use candor_records::turn::{MARK_DIGITS, TurnMarks};
 use serde::{Deserialize, Serialize};

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{Client, Error, Fault, Recorded, Search};
 use candor_ledger::entry::{Body, Subject, tenant};
 use candor_ledger::rules::id_name;

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{Client, Error};
 use candor_journal::{JournaledRecord, Resolver, Unresolved};
 use candor_ledger::entry::Subject;

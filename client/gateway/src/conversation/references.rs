@@ -3,6 +3,7 @@
 //! A program takes that ID from a response, and may send it with its next call, an MCP call, a span
 //! or a record of its own.
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{Client, Error};
 use candor_journal::{JournaledRecord, Resolver, Unresolved};
 use candor_records::schema::field;

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{Client, Error, ErrorCode, Fault, Recorded, Search};
-use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::name_problem;
 use candor_ledger::rules::id_name;
 use candor_ledger::time::Micros;
 use candor_records::action::is_unique_id;

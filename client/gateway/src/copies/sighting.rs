@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use candor_client::Client;
+use candor_client::internal::ClientExt as _;
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::entry::{Entry, Subject, tenant};
 use candor_records::action::{Link, Marks, Observer, is_unique_id, record_id};

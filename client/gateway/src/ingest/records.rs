@@ -3,7 +3,8 @@
 use std::collections::{BTreeSet, HashSet};
 use std::hash::BuildHasher as _;
 
-use candor_client::{NewRecord, ParsedRecord};
+use candor_client::NewRecord;
+use candor_client::internal::ParsedRecord;
 use candor_ledger::rules::privileged;
 use candor_records::json::{self, Exact, ExactMembers};
 use candor_records::privacy::PrivacyPolicy;

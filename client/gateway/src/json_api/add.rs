@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::http::{Method, StatusCode};
+use candor_client::internal::ClientExt as _;
 use candor_client::{Client, Error, NewRecord, Recorded};
 use candor_ledger::entry::CONTENTS_MAX;
 use candor_ledger::entry::{Body, Entry};

@@ -6,14 +6,17 @@ use std::time::Duration;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use candor_client::internal::{ExportedCases, Verb, cases_to_export, other_cases};
+use candor_client::internal::{
+    ClientExt as _, ExportedCases, StoryExt as _, Verb, cases_to_export, other_cases,
+    outputs_in_cache,
+};
 use candor_client::{
     AnchorOptions, AuditTrail, CaseMember, CaseSet, Client, Error, ErrorCode, EvidenceSet, Gap,
-    Search, outputs_in_cache,
+    Search,
 };
 use candor_ledger::entry::{Body, Subject};
-use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::name_problem;
 use candor_records::credentials;
 use candor_records::schema::RecordKind;
 use candor_records::summary::CaseSummary;

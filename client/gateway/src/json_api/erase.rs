@@ -1,6 +1,7 @@
 //! Legal holds and erasures.
 
 use axum::http::Method;
+use candor_client::internal::{ClientExt as _, ErasureTargetExt as _};
 use candor_client::{CandidateReview, ErasureStatus, ErasureTarget, RemainingReason};
 use candor_ledger::entry::CONTENTS_MAX;
 use candor_ledger::ids::Seq;

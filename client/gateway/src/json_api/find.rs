@@ -4,7 +4,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use axum::http::Method;
-use candor_client::find::{IdQuery, RecordFilter};
+use candor_client::internal::ClientExt as _;
+use candor_client::internal::find::{IdQuery, RecordFilter};
 use candor_client::{Client, Error, Recorded, Search};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::ids::Seq;

@@ -11,6 +11,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodFilter, get, on};
+use candor_client::internal::ClientExt as _;
 use percent_encoding::percent_decode_str;
 
 use self::call::ApiCall;

@@ -2,7 +2,8 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use candor_client::{Error, ErrorCode as NodeErrorCode, Fault, LastFailure};
+use candor_client::internal::{ErrorExt as _, LastFailure};
+use candor_client::{Error, ErrorCode as NodeErrorCode, Fault};
 use candor_records::Violation;
 use schemars::JsonSchema;
 use serde::Serialize;

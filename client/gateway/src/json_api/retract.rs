@@ -1,6 +1,7 @@
 //! Retracts records that were added by mistake.
 
 use axum::http::Method;
+use candor_client::internal::ClientExt as _;
 use candor_client::{CaseMember, RetractionTarget};
 use candor_ledger::ids::Seq;
 use schemars::JsonSchema;

@@ -2,9 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use candor_ledger::entry::media_type_problem;
-use candor_ledger::fingerprint::{NAME_LEN_MAX, name_problem};
+use candor_ledger::fingerprint::NAME_LEN_MAX;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::{media_type_problem, name_problem};
 use candor_ledger::time::Micros;
 use schemars::JsonSchema;
 use schemars::r#gen::SchemaGenerator;

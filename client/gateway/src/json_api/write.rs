@@ -1,9 +1,10 @@
 //! Writes valid records once: through the journal, or directly with the caller's token.
 
-use candor_client::internal::{Joining, move_to_cases};
+use candor_client::internal::{ClientExt as _, Joining, NewRecordExt as _, move_to_cases};
 use candor_client::{ChangeOptions, Error, NewRecord, Recorded, Search};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Subject, tenant};
+use candor_ledger::internal::HASHED_DECISION;
 use candor_ledger::rules::erasure_request;
 use candor_records::retraction;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -48,11 +49,7 @@ const JOURNALED_KINDS: [&str; 12] = [
 /// Checks whether the nodes would take these records from the caller as they do from the gateway.
 pub(super) fn may_journal(call: &ApiCall, records: &[NewRecord]) -> bool {
     let is_plain = |record: &NewRecord| {
-        let reserved = [
-            tenant::DECISION,
-            erasure_request::DECISION,
-            erasure_request::HASHED_DECISION,
-        ];
+        let reserved = [tenant::DECISION, erasure_request::DECISION, HASHED_DECISION];
         JOURNALED_KINDS.contains(&record.kind.as_str())
             && matches!(&record.subject, Subject::Decision(id) if !reserved.contains(&id.as_str()))
     };

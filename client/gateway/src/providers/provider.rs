@@ -1,7 +1,7 @@
 //! The interface that each provider's module implements.
 
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
-pub(super) use candor_client::forms::ResponseFormat;
+pub(super) use candor_client::internal::forms::ResponseFormat;
 use serde_json::Value;
 
 use super::endpoint::{Endpoint, Operation};

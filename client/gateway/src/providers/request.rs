@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use axum::http::{HeaderMap, header};
 use bytes::Bytes;
-use candor_client::confirm::Layout;
-use candor_client::{FieldsWithParameters, forms};
+use candor_client::FieldsWithParameters;
+use candor_client::internal::confirm::Layout;
+use candor_client::internal::{ParametersExt as _, forms};
 use candor_ledger::fingerprint::FieldError;
-use candor_ledger::text::without_bom;
+use candor_ledger::internal::without_bom;
 use candor_records::files;
 use candor_records::wire::multipart;
 use percent_encoding::percent_decode_str;

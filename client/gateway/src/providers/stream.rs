@@ -2,7 +2,7 @@
 
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use candor_ledger::text::without_bom;
+use candor_ledger::internal::without_bom;
 use candor_records::wire::text_run::TextRun;
 use serde_json::Value;
 

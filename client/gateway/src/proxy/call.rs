@@ -7,6 +7,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use bytes::Bytes;
 use candor_client::Provenance;
+use candor_client::internal::ClientExt as _;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::time::Micros;
 use candor_runtime::now;

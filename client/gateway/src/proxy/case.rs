@@ -1,7 +1,7 @@
 //! The provisional case of a new call, and the clues from which its record gets the final one.
 
 use axum::http::HeaderMap;
-use candor_client::LinkSecret;
+use candor_client::internal::{ClientExt as _, LinkSecret};
 use candor_records::action::{is_shareable_session, is_unique_id};
 use candor_records::files;
 use candor_records::turn::TurnId;

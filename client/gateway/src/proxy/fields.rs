@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use candor_client::internal::ClientExt as _;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::Metadata;
 use candor_records::model_identity::ModelIdentity;

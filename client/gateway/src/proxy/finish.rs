@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::http::{StatusCode, header};
 use candor_journal::oversized::REQUEST_ROLE;
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::fingerprint::name_problem;
+use candor_ledger::internal::name_problem;
 use candor_records::privacy::PERSON_IDS_ROLE;
 use candor_records::schema::field;
 use candor_records::transcript::role;

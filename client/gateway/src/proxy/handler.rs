@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use candor_ledger::entry::Subject;
-use candor_ledger::text::without_bom;
+use candor_ledger::internal::without_bom;
 use tokio_util::sync::CancellationToken;
 
 use crate::api_error::{ApiError, ErrorCode};

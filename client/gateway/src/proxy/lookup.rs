@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use candor_client::confirm::LABEL_MEMBERS;
+use candor_client::internal::ParametersExt as _;
+use candor_client::internal::confirm::LABEL_MEMBERS;
 use candor_client::{Error, FieldsWithParameters, HARDWARE_UNDISCLOSED, Lookup};
 use candor_ledger::entry::MissReason;
 

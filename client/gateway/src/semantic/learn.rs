@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{Attested, ChangeOptions, Client};
 use candor_ledger::entry::Body;
 use candor_ledger::fingerprint::Fingerprint;

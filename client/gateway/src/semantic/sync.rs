@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use candor_client::internal::ErrorExt as _;
 use candor_client::{Client, ErasureGuard, Error, ErrorCode, Fault, Poller, Search};
 use candor_ledger::canonical::Object;
 use candor_ledger::entry::{Body, Entry};

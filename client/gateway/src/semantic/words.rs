@@ -1,9 +1,9 @@
 //! Keeps a revoked answer from returning to the semantic cache as that of another prompt.
 
-use candor_client::internal::words_ids;
+use candor_client::internal::{ClientExt as _, words_ids};
 use candor_client::{Client, Error, Search};
 use candor_ledger::fingerprint::Fingerprint;
-use candor_ledger::search_names;
+use candor_ledger::internal::search_names;
 use candor_records::schema::field;
 use candor_records::view::Record;
 

@@ -279,7 +279,6 @@ impl Journal {
 
     /// Keeps contents for the record that an open call gets if this process dies. A failure is only
     /// logged, because the call's outcome brings them again.
-    #[doc(hidden)]
     pub async fn keep_request(&self, call: u64, contents: Vec<(String, String, String)>) {
         let folder = self.folder.clone();
         let write = tokio::task::spawn_blocking(move || requests::write(&folder, call, contents));
@@ -347,7 +346,6 @@ impl Journal {
     }
 
     /// Like [`Self::ingest`], for batches of which one may wait for a resolver without the others.
-    #[doc(hidden)]
     pub async fn ingest_batches(&self, batches: Vec<Vec<PendingRecord>>) -> io::Result<()> {
         self.require_space()?;
 
@@ -368,7 +366,6 @@ impl Journal {
 
     /// Like [`Self::ingest`], for a few records that share the next call number. If the ledger has
     /// them already, it gets only the number.
-    #[doc(hidden)]
     pub async fn ingest_numbered(&self, records: Vec<PendingRecord>) -> io::Result<()> {
         self.require_space()?;
         self.write(Operation::IngestNumbered(records)).await?;

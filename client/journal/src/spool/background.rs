@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use candor_client::Retries;
+use candor_client::internal::Retries;
 use candor_runtime::locked;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;

@@ -17,7 +17,8 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use candor_client::{Client, ParsedRecord};
+use candor_client::Client;
+use candor_client::internal::ParsedRecord;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::fingerprint::FieldError;
 use candor_runtime::locked;
@@ -177,7 +178,6 @@ impl Spool {
     }
 
     /// Like [`Spool::append`], for a caller that has the result of each record's intake.
-    #[doc(hidden)]
     pub fn append_parsed(
         &self,
         records: Vec<(SpoolRecord, &ParsedRecord)>,

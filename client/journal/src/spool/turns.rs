@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{Client, Error};
 
 use crate::resolver::{Resolver, Unresolved};

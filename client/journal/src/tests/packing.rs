@@ -1,5 +1,6 @@
 //! Conversations on their way through a sender that packs, and back out of the ledger.
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{ChangeOptions, Client};
 use candor_ledger::entry::{Body, Content, Subject};
 use candor_ledger::ids::Seq;

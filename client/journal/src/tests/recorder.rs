@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{Client, Error, Search, TenantKey};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use serde_json::json;

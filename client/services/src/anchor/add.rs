@@ -29,7 +29,6 @@ use crate::recovery::with_comments;
 const HEAD_KEY_FILE: &str = "head.key";
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct NewParty {
     pub name: String,
@@ -37,7 +36,6 @@ pub struct NewParty {
     pub kind: PartyKind,
 }
 
-#[doc(hidden)]
 #[derive(Debug)]
 pub enum PartyKind {
     Witness {

@@ -2,8 +2,8 @@
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use candor_audit::timestamp;
+use candor_ledger::internal::base64;
 use candor_ledger::policy::TimestampAuthority;
-use candor_ledger::text::base64;
 use candor_ledger::time::Micros;
 use reqwest::Url;
 

@@ -8,6 +8,7 @@ use std::{fs, io};
 
 use anyhow::bail;
 use candor_client::Client;
+use candor_client::internal::ClientExt as _;
 use candor_macros::compiled_once;
 use candor_node::env::gate::WriteGate;
 use candor_storage::file;

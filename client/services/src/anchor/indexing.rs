@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use candor_client::Client;
+use candor_client::internal::ClientExt as _;
 use prometheus_client::registry::Registry;
 
 use super::task::Task;

@@ -30,24 +30,19 @@ mod task;
 mod timestamps;
 mod witness;
 
-#[doc(hidden)]
 pub use add::{NewParty, PartyKind, add_party};
 pub use config::EXAMPLE;
-#[doc(hidden)]
 pub use directory::{Destination, DirectoryBackup};
 pub use policy::policy;
-#[doc(hidden)]
 pub use policy::with_configured_parties;
 pub use service::{run_directory, run_file, run_file_with_backup, run_file_with_default_backup};
 
 /// Checks the text of a configuration, without opening the files that it names.
-#[doc(hidden)]
 pub fn check_config(text: &str) -> anyhow::Result<()> {
     Config::parse(text)?.require_backup_location()
 }
 
 /// Returns the location in a configuration file's `[backup]`, if it has one.
-#[doc(hidden)]
 pub fn backup_location(config: &Path) -> anyhow::Result<Option<String>> {
     Ok(Config::read(config)?
         .backup
@@ -56,7 +51,6 @@ pub fn backup_location(config: &Path) -> anyhow::Result<Option<String>> {
 }
 
 /// Returns the location in a configuration file's `[daily]`, if it has one.
-#[doc(hidden)]
 pub fn daily_location(config: &Path) -> Option<String> {
     Some(Config::read(config).ok()?.daily?.to)
 }
@@ -69,7 +63,6 @@ pub fn create_head_key(origin: &str, file: &Path) -> anyhow::Result<VerifierKey>
 }
 
 /// Returns whether a configuration file names a witness.
-#[doc(hidden)]
 pub fn has_witnesses(config: &Path) -> bool {
     Config::read(config).is_ok_and(|config| config.heads.is_some())
 }

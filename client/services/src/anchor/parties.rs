@@ -9,6 +9,7 @@ use std::sync::{self, Arc};
 use std::time::Duration;
 
 use candor_client::Client;
+use candor_client::internal::ClientExt as _;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::TreeSize;
 use candor_runtime::locked;

@@ -32,7 +32,6 @@ pub async fn run_file(
 }
 
 /// Like [`run_file`], for the server of a ledger's directory.
-#[doc(hidden)]
 pub async fn run_directory(
     path: &Path,
     directory: &DirectoryBackup,
@@ -42,7 +41,6 @@ pub async fn run_directory(
 }
 
 /// Like [`run_file`], and backs up to the location `to` with the client configuration `client`.
-#[doc(hidden)]
 pub async fn run_file_with_backup(
     path: &Path,
     to: String,
@@ -57,7 +55,6 @@ pub async fn run_file_with_backup(
 }
 
 /// Like [`run_file_with_backup`], but a `to` or `client` in the file's `[backup]` takes precedence.
-#[doc(hidden)]
 pub async fn run_file_with_default_backup(
     path: &Path,
     to: String,

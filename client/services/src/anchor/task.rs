@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
+use candor_client::internal::ClientExt as _;
 use candor_client::{Client, Error, VerifiedCheckpoint};
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;

@@ -3,8 +3,8 @@
 use candor_client::Source;
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::Entry;
-use candor_ledger::expiry::hashes_of;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::hashes_of;
 use candor_ledger::note::Note;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
@@ -31,7 +31,6 @@ pub(super) enum OtherHistory {
 }
 
 /// Returns whether a branch has all `size` entries of a cluster, and goes on after them.
-#[doc(hidden)]
 #[compiled_once]
 pub async fn is_ahead(branch: &Location, cluster: &Source, size: u64) -> anyhow::Result<bool> {
     let manifest = ManifestState::find(&branch.storage)
@@ -56,7 +55,6 @@ pub async fn is_ahead(branch: &Location, cluster: &Source, size: u64) -> anyhow:
 
 /// Checks that a branch has every file that a restore needs, without reading them all. Returns the
 /// time of the cluster's oldest record that it lacks.
-#[doc(hidden)]
 #[compiled_once]
 pub async fn oldest_missing(branch: &Location, cluster: &Source) -> anyhow::Result<Option<Micros>> {
     let storage = &branch.storage;
@@ -90,7 +88,6 @@ pub async fn oldest_missing(branch: &Location, cluster: &Source) -> anyhow::Resu
 }
 
 /// Compares every file of a branch with its digest, unless that is a large one.
-#[doc(hidden)]
 #[compiled_once]
 pub async fn require_sound(branch: &Location) -> anyhow::Result<()> {
     let published = ManifestState::find(&branch.storage).await?;

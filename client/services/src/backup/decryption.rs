@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
+use candor_client::internal::ClientExt as _;
 use candor_client::{Client, RecordContent};
-use candor_ledger::contents::packing::KEY_ROLE;
 use candor_ledger::entry::{Body, Entry};
+use candor_ledger::internal::packing::KEY_ROLE;
 
 use super::encoding::decode_values;
 use super::expiry::parse_entry;

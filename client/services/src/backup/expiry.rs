@@ -7,8 +7,8 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use candor_ledger::entry::Entry;
-use candor_ledger::expiry::{Accounting, ExpiredSet, Stub};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::{Accounting, ExpiredSet, Stub};
 use candor_ledger::rules::EvolveError;
 
 use super::encoding::{lines, push_line};

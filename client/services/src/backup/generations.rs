@@ -53,7 +53,6 @@ pub struct Retention {
 
 impl Retention {
     /// For hourly backups: a day of them, a week of days, and three months.
-    #[doc(hidden)]
     pub const DEFAULT: Self = Self {
         last: 24,
         daily: 7,

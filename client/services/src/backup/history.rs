@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use candor_ledger::entry::{Body, Entry};
-use candor_ledger::recovery::is_by_recovery;
+use candor_ledger::internal::recovery::is_by_recovery;
 
 use super::location::{EntryReader, Location};
 use super::manifest::Manifest;
@@ -97,7 +97,7 @@ pub(super) fn is_change(line: &[u8]) -> bool {
         | Body::ReadMiss(_)
         | Body::RecordRead(_) => false,
         // A report is a way of looking, too.
-        _ if candor_ledger::issued::digest_in(&entry).is_some() => false,
+        _ if candor_ledger::internal::issued::digest_in(&entry).is_some() => false,
         // The nodes record their access trail under their own names.
         _ if entry.tenant == "_cluster" && entry.actor.starts_with("node-") => false,
         _ => entry.tenant != candor_ledger::entry::reserved::TENANT && !is_by_recovery(&entry),

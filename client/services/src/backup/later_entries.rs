@@ -10,13 +10,13 @@ use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::Entry;
-use candor_ledger::expiry::{ExpiredSet, ExpiryRecord, Stub};
 use candor_ledger::export::{
     CHECKPOINT_FILE, ENTRIES_FILE, EXPORT_FILE, Export, GENESIS_FILE, parse_hidden,
 };
+use candor_ledger::internal::expiry::{ExpiredSet, ExpiryRecord, Stub};
+use candor_ledger::internal::without_bom;
 use candor_ledger::note::NOTE_LEN_MAX;
 use candor_ledger::text;
-use candor_ledger::text::without_bom;
 use candor_node::cluster::redo::Redo;
 use candor_node::data::store::ENTRIES_PER_FILE;
 use candor_node::env::offline::{entry_files, open_entry_file};

@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use candor_ledger::digest::sha3_256;
-use candor_ledger::expiry::ExpiredSet;
+use candor_ledger::internal::expiry::ExpiredSet;
 use candor_runtime::locked;
 use candor_storage::Storage;
 use flate2::bufread::MultiGzDecoder;
@@ -51,7 +51,6 @@ impl Location {
 
     /// Keeps the state of full audits in this directory. By default only that of a large ledger is
     /// on disk, in the system's directory for temporary files.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_scratch(self, scratch: Option<PathBuf>) -> Self {
         Self { scratch, ..self }
@@ -76,7 +75,6 @@ impl Location {
     }
 
     /// Returns the backup's own files.
-    #[doc(hidden)]
     pub fn storage(&self) -> &Storage {
         &self.storage
     }

@@ -27,7 +27,6 @@ mod history;
 mod holds;
 mod key_files;
 #[cfg(feature = "server")]
-#[doc(hidden)]
 pub mod keys;
 #[cfg(feature = "server")]
 mod later_entries;
@@ -51,23 +50,18 @@ mod surviving;
 mod tail;
 mod verify;
 
-#[doc(hidden)]
 pub use branches::rivals::{Rival, Standing};
 pub use branches::writer::{is_continued, own_branch};
-#[doc(hidden)]
 pub use branches::{Branch, Branches};
 pub use continuity::{is_ahead, oldest_missing, require_sound};
 pub use create::{Created, Options, choose_cluster, create};
-#[doc(hidden)]
 pub use directory::DirectoryId;
 pub use generations::{Generation, Retention};
-#[doc(hidden)]
 pub use key_files::require_intact_keys;
 pub use location::Location;
 #[cfg(feature = "server")]
 pub use restore::{RestoreRequest, Restored, restore, restore_as_drill, restore_remains};
 #[cfg(feature = "server")]
-#[doc(hidden)]
 pub use spare::Spare;
 pub use verify::{Verified, classify_failure, verify};
 
@@ -99,7 +93,6 @@ pub struct Status {
     /// When the newest generation was created. Release 0.1.0 did not record it.
     pub created: Option<Micros>,
     /// Whether it is so large that the scheduled checks below read only a share of it.
-    #[doc(hidden)]
     pub is_checked_in_shares: bool,
     /// When a run last verified the backup.
     pub verified: Option<Micros>,

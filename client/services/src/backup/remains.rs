@@ -17,7 +17,7 @@ use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::Entry;
-use candor_ledger::expiry::Stub;
+use candor_ledger::internal::expiry::Stub;
 use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_node::env::offline::{entry_files, open_entry_file};

@@ -11,7 +11,7 @@ use std::path::Path;
 use anyhow::{Context as _, anyhow, ensure};
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::{Body, Entry};
-use candor_ledger::expiry::ExpiredSet;
+use candor_ledger::internal::expiry::ExpiredSet;
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
@@ -70,13 +70,10 @@ pub struct Restored {
     /// The number of later erasures and revocations that the node reapplies when it starts.
     pub entries_to_reapply: usize,
     /// The number of entries that the tail and other copies added to the generation.
-    #[doc(hidden)]
     pub continued_entries: u64,
     /// The number of their outputs and contents that no copy had.
-    #[doc(hidden)]
     pub lost_values: usize,
     /// The number of later entries that are known, and cannot be proved.
-    #[doc(hidden)]
     pub lost_entries: u64,
     /// The losses that the operator must know of before starting the node.
     pub warnings: Vec<String>,
@@ -99,7 +96,6 @@ pub async fn restore(
 }
 
 /// Like [`restore`], for practice. The ledger will say so, and cannot be backed up to `location`.
-#[doc(hidden)]
 #[compiled_once(not_send)]
 pub async fn restore_as_drill(
     location: &Location,
@@ -112,7 +108,6 @@ pub async fn restore_as_drill(
 
 /// Restores a ledger's directory from all that a branch of its backup and its own stopped `node`
 /// prove together. Damage costs only what no other copy has, and is listed in the warnings.
-#[doc(hidden)]
 #[compiled_once(not_send)]
 pub async fn restore_remains(
     branch: Option<&Location>,

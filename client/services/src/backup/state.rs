@@ -7,7 +7,7 @@ use std::path::Path;
 #[cfg(feature = "server")]
 use candor_audit::DiskRules;
 use candor_ledger::entry::Entry;
-use candor_ledger::expiry::Stub;
+use candor_ledger::internal::expiry::Stub;
 use candor_ledger::rules::EvolveError;
 
 use super::encoding::ValueName;

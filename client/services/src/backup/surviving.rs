@@ -11,7 +11,7 @@ use anyhow::ensure;
 use bytes::Bytes;
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::{Body, Entry};
-use candor_ledger::expiry::{ExpiredSet, ExpiryRecord, Stub};
+use candor_ledger::internal::expiry::{ExpiredSet, ExpiryRecord, Stub};
 
 use super::checkpoints::ParsedCheckpoint;
 use super::expiry::stored_line;

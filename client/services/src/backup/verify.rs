@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, bail};
 use candor_ledger::entry::Entry;
-use candor_ledger::expiry::ExpiredSet;
+use candor_ledger::internal::expiry::ExpiredSet;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::{Fault, Outcome};
 use candor_macros::compiled_once;
@@ -72,7 +72,6 @@ pub async fn verify(
 }
 
 /// Classifies an error of [`verify`]. A missing file is no evidence of tampering.
-#[doc(hidden)]
 pub fn classify_failure(error: &anyhow::Error) -> Fault {
     if let Some(NotProved { outcome, .. }) = error.downcast_ref() {
         return match outcome {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::text::parse_hex;
+use candor_ledger::internal::parse_hex;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{Frontier, NodeHash};
 use candor_storage::file::{self, AtomicWrite};

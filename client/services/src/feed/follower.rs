@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
+use candor_client::internal::{ClientExt as _, RangeReaderExt as _};
 use candor_client::{Client, RangeItem, RangeReader, VerifiedCheckpoint};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_macros::compiled_once;

@@ -2,8 +2,8 @@
 
 use anyhow::Context as _;
 use candor_client::VerifiedCheckpoint;
-use candor_ledger::expiry::Stub;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::Stub;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
 use serde_json::{Value, json};

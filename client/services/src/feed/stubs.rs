@@ -6,8 +6,8 @@ use std::ops::Range;
 use anyhow::{Context as _, ensure};
 use candor_client::{Client, RangeItem};
 use candor_ledger::entry::Entry;
-use candor_ledger::expiry::{Declared, ExpiredSet, ExpiryRecord, Stub};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::{Declared, ExpiredSet, ExpiryRecord, Stub};
 use candor_runtime::now;
 
 /// Remembers what it has read for earlier stubs.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
+use candor_client::internal::RangeReaderExt as _;
 use candor_client::{Client, Diverged, RangeItem, VerifiedCheckpoint};
 use candor_ledger::entry::reserved;
 use candor_ledger::ids::{Seq, TreeSize};

@@ -10,16 +10,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use candor_client::Error;
-use candor_client::index_wire::{
+use candor_client::internal::ClientExt as _;
+use candor_client::internal::index_wire::{
     EXCERPT_ITEMS_MAX, GROUP_LEAVES_MAX, PROVE, PROVE_PERIOD, PeriodRequest, PeriodResponse,
     ProveRequest, ProveResponse, WireExcerpt, WireName, WireRun,
 };
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{
-    By, Cover, Group, IndexError, Leaf, MATCHES_MAX, NAMES_MAX_V2, Name, ProvedExpiries,
-    ProvedRegister, is_indexed,
+    By, Cover, Group, IndexError, Leaf, MATCHES_MAX, NAMES_MAX_V2, Name, ProvedRegister, is_indexed,
 };
-use candor_ledger::verify::quoted;
+use candor_ledger::internal::{ProvedExpiries, quoted};
 use candor_proto::ErrorCode;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::codegen::http;
@@ -79,7 +79,7 @@ pub(super) async fn serve(indexer: Arc<Indexer>, incoming: Incoming) {
 
     // No other timeout of the server runs before a connection's first bytes. Clients reconnect.
     let server = tonic::transport::Server::builder()
-        .http2_max_local_error_reset_streams(Some(candor_proto::STREAM_RESETS_MAX))
+        .http2_max_local_error_reset_streams(Some(candor_proto::internal::STREAM_RESETS_MAX))
         .max_connection_age(CONNECTION_AGE_MAX)
         .max_connection_age_grace(sending::RESPONSE_TIMEOUT);
     if let Err(error) = server.serve_with_incoming(route, incoming).await {

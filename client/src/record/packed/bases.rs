@@ -8,10 +8,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use candor_ledger::contents::piece::{
+use candor_ledger::ids::Seq;
+use candor_ledger::internal::piece::{
     CHAIN_BYTES_MAX, DEPTH_MAX, PACKED_SIZE_MAX, Piece, RUN_LEN_MIN, Run, total_len,
 };
-use candor_ledger::ids::Seq;
 
 use super::diff::{is_extension, shared_runs};
 use crate::record::BYTES_MAX;

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use candor_ledger::contents::piece::{RUN_LEN_MIN, Run};
+use candor_ledger::internal::piece::{RUN_LEN_MIN, Run};
 
 /// The multiplier of the rolling hash. A collision only costs a comparison.
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use candor_ledger::contents::piece::{DEPTH_MAX, Piece};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::piece::{DEPTH_MAX, Piece};
 use candor_macros::compiled_once;
 use candor_records::packing::Form;
 use zeroize::Zeroizing;
@@ -55,8 +55,7 @@ struct Plaintext {
 
 impl Client {
     /// Returns a reader for several contents of one case.
-    #[doc(hidden)]
-    pub fn content_reader(&self) -> ContentReader {
+    pub(crate) fn content_reader(&self) -> ContentReader {
         ContentReader {
             client: self.clone(),
             keys: BTreeMap::new(),

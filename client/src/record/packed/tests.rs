@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use candor_ledger::contents::piece::{DEPTH_MAX, PACKED_SIZE_MAX, Piece, RUN_LEN_MIN, Run};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::piece::{DEPTH_MAX, PACKED_SIZE_MAX, Piece, RUN_LEN_MIN, Run};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 

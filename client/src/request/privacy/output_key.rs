@@ -1,10 +1,10 @@
 //! Gives a cached output a key of its own, so that it can be disclosed and erased alone.
 
 use bytes::Bytes;
-use candor_ledger::contents::{cipher, output};
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::tenant::{ENCRYPTED_MEDIA_TYPE, OWN_KEY_PARAMETER};
 use candor_ledger::fingerprint::{FieldError, Fingerprint};
+use candor_ledger::internal::{cipher, output};
 use zeroize::Zeroizing;
 
 use super::{OpenError, TenantKey, mac, too_long};

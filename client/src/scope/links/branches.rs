@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::Subject;
-use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::name_problem;
 use candor_ledger::rules::id_name;
 use candor_records::lineage::is_turn;
 use candor_records::schema::field;

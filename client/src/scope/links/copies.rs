@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Body, Entry, Subject};
-use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::name_problem;
 use candor_ledger::rules::id_name;
 use candor_records::action::{ActionId, Link, Marks, Observer, record_id};
 use candor_records::schema::{RecordKind, field};

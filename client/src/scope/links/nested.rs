@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use candor_ledger::entry::{Entry, Subject, tenant};
-use candor_ledger::fingerprint::name_problem;
+use candor_ledger::internal::name_problem;
 use candor_records::schema::{RecordKind, field};
 use candor_records::view::Record;
 

@@ -20,8 +20,8 @@ use std::ops::RangeInclusive;
 
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Entry, Subject};
-use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::name_problem;
 use candor_records::action::{Link, Observer};
 use candor_records::schema::field;
 use candor_records::view::Record;

@@ -20,13 +20,11 @@ mod csv;
 mod decode;
 mod json;
 mod packed;
-#[doc(hidden)]
 pub mod spreadsheet;
 mod table;
 mod xlsx;
 
 pub use columns::read_columns;
-#[doc(hidden)]
 pub use packed::PackedRow;
 
 /// The largest compressed file or workbook, after decompression, and the largest temporary copy.
@@ -53,7 +51,6 @@ pub struct Row {
     pub as_typed: Option<Columns>,
     /// Whether a valid CSV row has fewer cells than its header, so that its last columns count as
     /// empty.
-    #[doc(hidden)]
     pub is_short: bool,
     /// The row's text, if it is an item of a list in a larger object.
     item_json: Option<String>,
@@ -65,7 +62,6 @@ impl Row {
     ///
     /// # Errors
     /// If the row is invalid, or as [`Mapper::map`].
-    #[doc(hidden)]
     pub fn map(&self, mapper: &Mapper, number: u64) -> Result<MappedRow, String> {
         let columns = self.columns.as_ref().map_err(String::clone)?;
         let mut row = mapper.map_numbered(columns.clone(), self.as_typed.as_ref(), number)?;

@@ -90,7 +90,6 @@ impl Exact {
     }
 
     /// Returns the value as [`super::parse`] gives it.
-    #[doc(hidden)]
     pub fn to_value(&self) -> Value {
         match self {
             Self::Null => Value::Null,

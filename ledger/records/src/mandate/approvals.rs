@@ -163,7 +163,6 @@ impl Approvals {
 
     /// Keeps each earlier list of approvers in force for the approvals before the entry that
     /// replaced it, so that editing the list does not change the past.
-    #[doc(hidden)]
     pub fn set_former_approvers(&mut self, lists: BTreeMap<Seq, Vec<String>>) {
         if self.revision >= Revision::V4 {
             self.former_approvers = lists;
@@ -211,7 +210,6 @@ impl Approvals {
     }
 
     /// Returns whether further uses of a model version fall under a mandate by an accepted approver.
-    #[doc(hidden)]
     pub fn has_mandate_for(&self, model: &Model, approvers: &[String]) -> bool {
         let lifecycle = self.lifecycle(&model.name, &model.version);
         let latest = lifecycle.iter().rfind(|event| {

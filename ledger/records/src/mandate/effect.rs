@@ -28,7 +28,6 @@ pub struct Execution<'e> {
 
 impl Approvals {
     /// Returns whether an approval of a use's model version and category preceded it.
-    #[doc(hidden)]
     pub fn has_approval_for(&self, model_use: Record<'_>) -> bool {
         let category = model_use.get(field::CATEGORY);
         self.latest(model_use, category, Reading::Timely).is_ok()
@@ -120,7 +119,6 @@ impl Approvals {
 
 impl<'e> Case<'e> {
     /// Returns the case as its verdict under these approvals reads it.
-    #[doc(hidden)]
     #[must_use]
     pub fn under(mut self, approvals: &Approvals) -> Self {
         let records: Vec<_> = self.records().collect();
@@ -130,13 +128,11 @@ impl<'e> Case<'e> {
     }
 
     /// Compares the outcomes with the result that stands. Returns `None` if none does.
-    #[doc(hidden)]
     pub fn execution(&self, approvals: &Approvals) -> Option<Execution<'e>> {
         self.execution_for(approvals, &[])
     }
 
     /// Like [`Self::execution`], with the verifier's list of approvers.
-    #[doc(hidden)]
     pub fn execution_for(
         &self,
         approvals: &Approvals,

@@ -109,7 +109,6 @@ pub fn retracted_violations(
 }
 
 /// Like [`retracted_violations`], under the rules of a given revision.
-#[doc(hidden)]
 pub fn retracted_violations_under(
     revision: Revision,
     case: &[&Entry],

@@ -228,7 +228,6 @@ impl Finding {
 
     /// Returns whether a bound required a review, its deadline has passed, and there is still none.
     /// A review that came late is a violation too, but is no longer overdue.
-    #[doc(hidden)]
     pub fn is_review_overdue(&self) -> bool {
         self.question == Question::WithinBounds
             && self.answer == Answer::No
@@ -236,7 +235,6 @@ impl Finding {
     }
 
     /// Returns whether it objects to an outcome that agrees only with a trial.
-    #[doc(hidden)]
     pub fn is_about_trial(&self) -> bool {
         self.cause == Some(Cause::MatchedTrial)
     }

@@ -44,16 +44,13 @@ pub use crate::lifecycle::DOCUMENT_EVENT;
 pub use approvals::Approvals;
 pub use approvals::duties::Signatures;
 pub use documents::{DOCUMENT_KINDS, DOCUMENT_ROLE, Document, document_title};
-#[doc(hidden)]
 pub use effect::Execution;
-#[doc(hidden)]
 pub use growth::{Extension, GrowingCase};
 pub use judge::{
     judge, judge_under, rests_on_retraction, retracted_violations, retracted_violations_under,
 };
 pub use judgement::{Answer, Finding, Judgement, Question, Rating};
 use outcome_map::OutcomeMap;
-#[doc(hidden)]
 pub use preview::Preview;
 pub use reference::{Histogram, Limit, Reference, Tail};
 pub use requirements::{Requirement, ReviewState};
@@ -157,7 +154,6 @@ impl Mandate {
 
     /// Like [`Mandate::parse`]. Under revision 1, `tools` and `documents` are unknown members,
     /// before revision 3 `approvers` is, and before revision 5 `outcomes`.
-    #[doc(hidden)]
     pub fn parse_under(revision: Revision, json: &Value) -> Result<Self, String> {
         let mut members = json.as_object().ok_or("expected a JSON object")?.clone();
         let mut tools = None;
@@ -236,7 +232,6 @@ impl Mandate {
     }
 
     /// Returns the actors who may review, under any authority.
-    #[doc(hidden)]
     pub fn reviewers(&self) -> impl Iterator<Item = &str> {
         self.authorities
             .iter()

@@ -87,7 +87,6 @@ impl Mandate {
     }
 
     /// Returns the limit on tools, if there is one.
-    #[doc(hidden)]
     pub fn tools_in_words(&self) -> Option<String> {
         Some(self.tools.as_ref()?.in_words(self.revision))
     }

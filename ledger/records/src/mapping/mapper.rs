@@ -268,7 +268,6 @@ impl Mapper {
     }
 
     /// Returns the row's own record as release 0.2.0 read it, whose `source_id` may be in the ledger.
-    #[doc(hidden)]
     pub fn map_without_former_aliases(
         &self,
         columns: Columns,
@@ -279,7 +278,6 @@ impl Mapper {
     }
 
     /// Returns the row's own record as release 0.3.0 read it, if that differs from today's.
-    #[doc(hidden)]
     pub fn map_without_log_time(
         &self,
         columns: &Columns,

@@ -49,7 +49,6 @@ pub struct Mapping {
     /// Whether a row's number is its decision id. It needs `id_prefix`. Default: `false`.
     pub generate_ids: Option<bool>,
     /// Whether every CSV row with fewer cells than its header is invalid. Default: `false`.
-    #[doc(hidden)]
     pub reject_short_rows: Option<bool>,
     /// Fields that the file does not have, whatever its columns are called.
     #[serde(skip_serializing_if = "Vec::is_empty")]

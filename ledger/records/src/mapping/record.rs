@@ -79,7 +79,6 @@ impl MappedRecord {
     }
 
     /// Remembers the row as it was given, so that contents keep its numbers and nulls.
-    #[doc(hidden)]
     pub fn keep_as_given(&mut self, row: &Exact) {
         for Source { column, field } in &self.sources {
             let Some(column) = column else { continue };
@@ -95,7 +94,6 @@ impl MappedRecord {
     }
 
     /// Returns the contents by role, as the row gave them.
-    #[doc(hidden)]
     pub fn exact_contents(&self) -> impl Iterator<Item = (&str, Exact)> {
         self.contents.iter().map(|(role, value)| {
             let given = self.given.get(&format!("content.{role}"));

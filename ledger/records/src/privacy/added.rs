@@ -33,7 +33,6 @@ impl PrivacyPolicy {
     }
 
     /// Stops the SDK from logging [`warnings`](Self::warnings), for a caller that shows them itself.
-    #[doc(hidden)]
     #[must_use]
     pub fn quiet(mut self) -> Self {
         self.is_quiet = true;
@@ -41,14 +40,12 @@ impl PrivacyPolicy {
     }
 
     /// Whether [`quiet`](Self::quiet) was called.
-    #[doc(hidden)]
     pub fn is_quiet(&self) -> bool {
         self.is_quiet
     }
 
     /// Warns of each field that this policy stores permanently, and that a release kept erasable.
     /// The texts contain no values.
-    #[doc(hidden)]
     pub fn warnings(&self, kind: &str, record: &Object) -> Vec<Warning> {
         let mut warnings = Vec::from_iter(self.agent_warning(kind, record));
 

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use candor_ledger::escape::escaped;
-use candor_ledger::expiry;
-use candor_ledger::fingerprint::name_problem;
+use candor_ledger::internal::{expiry, name_problem};
 use candor_ledger::rules::roles::Role;
 use serde::{Deserialize, Serialize};
 
@@ -50,7 +49,7 @@ pub struct Exemption {
     pub reason: String,
 }
 
-/// The rules by which contents are erased, and cases expire. `candor_ledger::expiry` reads these keys
+/// The rules by which contents are erased, and cases expire. `candor_ledger::internal::expiry` reads these keys
 /// too, and lets nothing expire under one that it does not know.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(default, deny_unknown_fields)]

@@ -9,6 +9,7 @@ use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Body, Entry, Erase, RecordAdd, Subject, tenant};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::TaggedDigestExt as _;
 use candor_ledger::time::Micros;
 
 use crate::case::Case;
@@ -534,7 +535,6 @@ pub fn describe_content(role: &str, media_type: &str, bytes: &[u8]) -> Vec<(Stri
 }
 
 /// Describes a content as that revision does.
-#[doc(hidden)]
 pub fn describe_content_under(
     revision: Revision,
     role: &str,

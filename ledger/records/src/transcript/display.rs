@@ -21,7 +21,6 @@ pub struct Caption {
     pub tokens: Option<String>,
     pub warnings: Vec<String>,
     /// Why the answer may lack its end, if it may.
-    #[doc(hidden)]
     pub cut_by: Option<String>,
 }
 
@@ -47,7 +46,6 @@ impl Captions {
         Self::under(Revision::default(), entries)
     }
 
-    #[doc(hidden)]
     pub fn under(revision: Revision, entries: &[&Entry]) -> Self {
         let case = Case::new(entries.iter().copied());
         let mut captions = BTreeMap::new();

@@ -287,7 +287,6 @@ fn reduce(block: &mut Block) -> bool {
 
 impl Transcript {
     /// Drops everything but the messages from the turns that `applies` to, and says so once.
-    #[doc(hidden)]
     pub fn keep_messages(&mut self, applies: impl Fn(u64) -> bool) {
         let mut remark = Some(Block::remark(REMARK));
         for turn in self.turns.iter_mut().filter(|turn| applies(turn.entry)) {

@@ -28,7 +28,6 @@ mod withhold;
 pub use builder::{Builder, is_step};
 pub use content::{Content, UNREADABLE_PREFIX, readable_text, role};
 pub use display::{Caption, Captions, excerpt, image_type, visible};
-#[doc(hidden)]
 pub use messages_only::has_more_than_messages;
 pub use model::{Block, Part, RAW_LEN_MAX, Speaker, Tool, ToolResult, Transcript, Turn};
 pub use terminal::TerminalText;

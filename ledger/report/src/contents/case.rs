@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::contents::Contents;
-use candor_ledger::contents::packing::Dependencies;
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::packing::Dependencies;
 use candor_records::transcript::{
     self, Block, Builder, RAW_LEN_MAX, Speaker, Transcript, Turn, role,
 };

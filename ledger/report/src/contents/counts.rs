@@ -2,6 +2,7 @@
 
 use std::ops::AddAssign;
 
+use candor_ledger::internal::ReportExt as _;
 use candor_ledger::verify::{Fault, Finding, Outcome, Report};
 use serde::Serialize;
 

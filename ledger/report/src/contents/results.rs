@@ -4,15 +4,13 @@
 use std::collections::BTreeMap;
 
 use candor_ledger::contents::Contents;
-use candor_ledger::contents::output::OUTPUT_ROLE;
 use candor_ledger::entry::tenant::{ENCRYPTED_MEDIA_TYPE, has_own_key};
-use candor_ledger::entry::{
-    Body, Entry, ReadHit, Supersede, SupersedeBy, Write, without_repeated_lookups,
-};
+use candor_ledger::entry::{Body, Entry, ReadHit, Supersede, SupersedeBy, Write};
 use candor_ledger::evidence::Evidence;
 use candor_ledger::fingerprint::FingerprintFields;
 use candor_ledger::ids::Seq;
-use candor_ledger::text::base64;
+use candor_ledger::internal::output::OUTPUT_ROLE;
+use candor_ledger::internal::{base64, without_repeated_lookups};
 use candor_ledger::time::Micros;
 use candor_records::timeline::seconds;
 use candor_records::transcript::{Content, role};

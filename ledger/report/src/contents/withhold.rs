@@ -5,10 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use candor_ledger::contents::packing::Form;
 use candor_ledger::contents::{Contents, DisclosedRecord};
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::ContentsExt as _;
+use candor_ledger::internal::packing::Form;
 use candor_ledger::verify::Finding;
 use candor_records::credentials::{self, Certainty};
 use candor_records::response_words;

@@ -4,7 +4,8 @@
 //! A released layout never changes and is never removed. New rules or wording need a new one;
 //! `src/tests.rs` guards that, and describes the steps.
 
-use candor_ledger::verify::{Fault, Finding, quoted};
+use candor_ledger::internal::quoted;
+use candor_ledger::verify::{Fault, Finding};
 use candor_records::timeline::Timeline;
 use candor_records::transcript::Transcript;
 

@@ -4,7 +4,7 @@
 use std::fmt;
 
 use candor_ledger::digest::{TaggedDigest, sha3_256};
-use candor_ledger::verify::caveat::Caveat;
+use candor_ledger::internal::caveat::Caveat;
 use candor_records::mandate::{Answer, Question, Rating, ReviewState};
 use candor_records::schema::{Json, field};
 use candor_records::timeline::{Capture, capture, seconds};

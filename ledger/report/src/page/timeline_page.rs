@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use candor_ledger::contents::Contents;
 use candor_ledger::entry::{Body, Entry, Subject, tenant};
 use candor_ledger::evidence::EvidenceFile;
-use candor_ledger::text::{base64, parse_base64};
+use candor_ledger::internal::{ContentsExt as _, base64, parse_base64};
 use candor_ledger::verify::{Fault, Finding};
 use candor_records::mandate::Approvals;
 use candor_records::names;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::base64;
 use candor_ledger::rules::roles::{Role, RoleEntry, Roles};
-use candor_ledger::text::base64;
 use candor_records::mandate::{Judgement, Question, Vocabulary};
 use candor_records::timeline::{Step, Timeline, describe_content_under, missing_chapters, seconds};
 use candor_records::transcript::{Captions, Transcript};

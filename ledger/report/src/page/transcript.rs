@@ -3,7 +3,7 @@
 //! None of a transcript is trusted: all text is escaped, and
 //! a file is decoded and encoded again.
 
-use candor_ledger::text::{base64, parse_base64};
+use candor_ledger::internal::{base64, parse_base64};
 use candor_records::transcript::{
     Block, Captions, Part, Speaker, Tool, Transcript, Turn, excerpt, image_type, role, visible,
 };

@@ -87,7 +87,6 @@ impl<'a> EventCounter<'a> {
     }
 
     /// Takes note of a sort of records that the tenant has at any time.
-    #[doc(hidden)]
     pub fn add_known(&mut self, labels: &Labels) {
         self.writers.extend(labels.writers());
         self.categorised.extend(labels.categorised_sorts());

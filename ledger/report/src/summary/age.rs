@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::escape::escaped;
+use candor_ledger::internal::clock::{interval, is_well_before};
 use candor_ledger::time::Micros;
-use candor_ledger::verify::clock::{interval, is_well_before};
 use candor_ledger::verify::{Fault, Finding, NoteReport};
 use candor_records::timeline::seconds;
 

@@ -1,7 +1,7 @@
 //! The question in the reader's own words.
 
+use candor_ledger::internal::quoted;
 use candor_ledger::time::Micros;
-use candor_ledger::verify::quoted;
 use candor_records::timeline::seconds;
 
 /// The parts of the question that the reader stated. The file chooses the others.

@@ -1,9 +1,10 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use candor_ledger::anchoring::OutsideReport;
+use candor_ledger::internal::NOT_AUDITED;
+use candor_ledger::internal::caveat::Caveat;
 use candor_ledger::time::Micros;
-use candor_ledger::verify::caveat::Caveat;
-use candor_ledger::verify::{Fault, Finding, NOT_AUDITED, Outcome};
+use candor_ledger::verify::{Fault, Finding, Outcome};
 
 use super::layout::brief;
 use super::{Age, Basis, LINES_MAX, Summary};

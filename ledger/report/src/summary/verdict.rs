@@ -4,10 +4,11 @@ use std::cmp::Reverse;
 
 use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::escape::escaped;
+use candor_ledger::internal::caveat::{Caveat, Weight};
+use candor_ledger::internal::clock::interval;
+use candor_ledger::internal::quoted;
 use candor_ledger::time::Micros;
-use candor_ledger::verify::caveat::{Caveat, Weight};
-use candor_ledger::verify::clock::interval;
-use candor_ledger::verify::{Finding, NoteReport, Outcome, Report, quoted};
+use candor_ledger::verify::{Finding, NoteReport, Outcome, Report};
 
 use super::age::Age;
 use super::layout::{ITEM_CHARS_MAX, brief, cut, pack};
@@ -253,7 +254,6 @@ impl Summary {
     }
 
     /// Returns the answer with its ending and the count of contents, or the text that replaces it.
-    #[doc(hidden)]
     pub fn full_answer(&self) -> String {
         match &self.halves {
             Some((_, cases)) if self.outcome == Outcome::Proved => {
@@ -264,14 +264,12 @@ impl Summary {
     }
 
     /// Returns the warning that precedes everything else, if there is one.
-    #[doc(hidden)]
     pub fn leading_line(&self) -> Option<Line> {
         self.lacks_receipt
             .then(|| ("no receipt", Caveat::NoReceipt.into()))
     }
 
     /// Says whether a report's cases kept the rules, which a genuine file need not show.
-    #[doc(hidden)]
     pub fn line_on_cases(&self) -> Option<Line> {
         let (_, cases) = self.halves.as_ref()?;
         let text = format!(
@@ -282,7 +280,6 @@ impl Summary {
     }
 
     /// Like [`Self::full_answer`], without [`Self::line_on_cases`].
-    #[doc(hidden)]
     pub fn answer_on_file(&self) -> String {
         if self.outcome != Outcome::Proved {
             return self.no_answer.to_owned();
@@ -301,7 +298,6 @@ impl Summary {
     }
 
     /// Tells the author of a file in one line what its recipient's check will say.
-    #[doc(hidden)]
     pub fn for_author(&self) -> String {
         let outcome = self.outcome.as_str().to_uppercase();
         let text = match self.causes.first() {
@@ -316,13 +312,11 @@ impl Summary {
     }
 
     /// Returns the file's contents. A file that is not proved shows none.
-    #[doc(hidden)]
     pub fn contents(&self) -> Option<&ShownContents> {
         (self.outcome == Outcome::Proved).then_some(&self.contents)
     }
 
     /// Returns how the file's cases or models ended. A file that is not proved shows none.
-    #[doc(hidden)]
     pub fn endings(&self) -> &[Ending] {
         if self.outcome == Outcome::Proved {
             &self.endings

@@ -3,8 +3,8 @@
 use candor_ledger::anchoring::{Attested, CLOCK_TOLERANCE_MS, OutsideReport};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::TreeSize;
+use candor_ledger::internal::clock::interval;
 use candor_ledger::policy::Caveat;
-use candor_ledger::verify::clock::interval;
 use candor_records::timeline::seconds;
 
 use super::layout::join_first;

@@ -2,10 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use candor_ledger::contents::cipher::{ValueKey, key_id};
-use candor_ledger::contents::packing::{Dependencies, Form};
-use candor_ledger::contents::piece::{Piece, RUN_LEN_MIN, Run};
-use candor_ledger::contents::{Contents, DisclosedRecord, export_request_id};
+use candor_ledger::contents::{Contents, DisclosedRecord};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::tenant::ENCRYPTED_MEDIA_TYPE;
 use candor_ledger::entry::{Body, Content, Entry, Erase, RecordAdd, RecordRead, Subject};
@@ -13,6 +10,10 @@ use candor_ledger::evidence::{Claim, EvidenceFile};
 use candor_ledger::export::hidden_line;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{Leaf, ProvedRegister};
+use candor_ledger::internal::cipher::{ValueKey, key_id};
+use candor_ledger::internal::packing::{Dependencies, Form};
+use candor_ledger::internal::piece::{Piece, RUN_LEN_MIN, Run};
+use candor_ledger::internal::{ContentsExt as _, export_request_id};
 use candor_ledger::tree::leaf_hash;
 use candor_records::json::to_canonical;
 use candor_test_support::indexed;

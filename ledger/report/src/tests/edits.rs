@@ -2,7 +2,7 @@
 
 use candor_ledger::anchoring::{AuditOptions, OutsideProofs};
 use candor_ledger::evidence::EvidenceFile;
-use candor_ledger::issued::KIND;
+use candor_ledger::internal::issued::KIND;
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{ExpectedEvidence, Outcome};

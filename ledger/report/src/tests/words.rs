@@ -2,11 +2,12 @@
 //! report has nothing that it withholds.
 
 use candor_ledger::anchoring::AuditOptions;
-use candor_ledger::contents::cipher::{ValueKey, commitment};
 use candor_ledger::contents::{Contents, DisclosedRecord};
 use candor_ledger::entry::Body;
 use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::ContentsExt as _;
+use candor_ledger::internal::cipher::{ValueKey, commitment};
 use candor_ledger::verify::{ExpectedEvidence, Outcome};
 use candor_records::transcript::readable_text;
 use candor_test_support::sample::TENANT;

@@ -197,7 +197,6 @@ async fn until_idle(mut versions: watch::Receiver<Version>) {
 }
 
 /// Returns the URL by which people reach a listener. One on all addresses gets the machine's name.
-#[doc(hidden)]
 pub fn url_of(address: std::net::SocketAddr, has_tls: bool) -> String {
     let scheme = if has_tls { "https" } else { "http" };
     if !address.ip().is_unspecified() {

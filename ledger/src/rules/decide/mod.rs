@@ -20,8 +20,9 @@ use candor_verify::entry::{
     self, Body, Genesis, LOG_ACTOR, Params, ReadHit, ReadMiss, RecordAdd, RecordRead, Refusal,
     Refused, SemanticMatch, Subject, SubjectState, SupersedeBy, Write, WriteConflict,
 };
-use candor_verify::fingerprint::{Pattern, name_problem};
+use candor_verify::fingerprint::Pattern;
 use candor_verify::ids::{Seq, TreeSize};
+use candor_verify::internal::{FieldErrorExt as _, name_problem};
 use candor_verify::time::Micros;
 
 mod lookups;

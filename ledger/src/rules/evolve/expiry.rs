@@ -8,9 +8,9 @@ use crate::rules::overlay::Overlay;
 use crate::rules::state::{
     Changes, Edits, Key, LogState, Record, ResultRecord, StateView, get_log,
 };
-use candor_verify::entry::expiry::{ExpiryRecord, Removal, Stub};
 use candor_verify::entry::{Entry, Subject};
 use candor_verify::ids::Seq;
+use candor_verify::internal::stubs::{ExpiryRecord, Removal, Stub};
 
 /// Applies a stub, and returns its changes to the state. Only `expiry::Accounting` can tell whether
 /// an expiry accounts for it.

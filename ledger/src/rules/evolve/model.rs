@@ -7,6 +7,7 @@ use crate::rules::state::{
     Cascade, Edits, Key, ModelSuperseded, Prefix, Record, Response, StateView,
 };
 use candor_verify::entry::{Attestation, Body, ModelSupersede};
+use candor_verify::internal::AttestationExt as _;
 
 impl<V: StateView> EntryCheck<'_, V> {
     /// Applies an entry whose subject is not a fingerprint.

@@ -9,6 +9,7 @@ use crate::rules::error::{EvolveError, Rule};
 use crate::rules::state::{Response, ResultRecord, StateView};
 use candor_verify::entry::{Op, Refusal, Refused, Subject, SubjectState};
 use candor_verify::fingerprint::{Fingerprint, Pattern};
+use candor_verify::internal::RefusalExt as _;
 
 impl<V: StateView> EntryCheck<'_, V> {
     /// Fails if the entry's operation should have been refused.

@@ -10,6 +10,7 @@ use candor_verify::digest::ChainHash;
 use candor_verify::entry::{ClusterId, Member, Model, Params, Refusal, Subject, SubjectState};
 use candor_verify::fingerprint::Pattern;
 use candor_verify::ids::{NodeId, RequestId, Seq, TreeSize};
+use candor_verify::internal::RefusalExt as _;
 
 /// The version of the record encoding, stored in its first byte.
 pub const RECORD_VERSION: u8 = 1;

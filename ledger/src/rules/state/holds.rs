@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use candor_verify::canonical::Value;
-use candor_verify::entry::expiry::Positions;
 use candor_verify::entry::{Body, Entry, Op, Subject};
 use candor_verify::ids::Seq;
+use candor_verify::internal::stubs::Positions;
 
 use crate::owned::stored_values;
 
@@ -134,8 +134,7 @@ impl Holds {
     }
 
     /// Removes the facts of expired entries.
-    #[doc(hidden)]
-    pub fn forget(&mut self, expired: &Positions) {
+    pub(crate) fn forget(&mut self, expired: &Positions) {
         self.tenants.retain(|_, tenant| {
             tenant.latest.retain(|_, (seq, _)| !expired.contains(*seq));
             tenant
@@ -157,8 +156,7 @@ impl Holds {
     }
 
     /// Returns all values of a tenant that a hold protects.
-    #[doc(hidden)]
-    pub fn protected(&self, tenant: &str) -> BTreeSet<[u8; 32]> {
+    pub(crate) fn protected(&self, tenant: &str) -> BTreeSet<[u8; 32]> {
         let holds = self.tenants.get(tenant).into_iter();
         let references = holds.flat_map(|holds| &holds.references);
         let is_held = |subject| matches!(self.latest(tenant, subject), Some((_, HoldAction::Set)));

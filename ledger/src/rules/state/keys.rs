@@ -143,8 +143,7 @@ impl Prefix {
     }
 
     /// The ACTIVE results of all versions of one model, or of all of a tenant's models.
-    #[doc(hidden)]
-    pub fn by_model_name(tenant: &str, name: Option<&str>) -> Self {
+    pub(crate) fn by_model_name(tenant: &str, name: Option<&str>) -> Self {
         let mut writer = Writer::default();
         writer.u8(BY_MODEL).name(tenant);
         if let Some(name) = name {

@@ -10,16 +10,16 @@ use std::sync::Arc;
 
 use crate::codec::Malformed;
 use candor_verify::entry::Model;
-use candor_verify::entry::expiry::Positions;
 use candor_verify::entry::tenant::Register;
 use candor_verify::fingerprint::Fingerprint;
 use candor_verify::ids::Seq;
+use candor_verify::internal::stubs::Positions;
 
 mod compact;
 mod digest;
 mod encoding;
-mod holds;
-mod keys;
+pub(crate) mod holds;
+pub(crate) mod keys;
 mod read;
 mod records;
 pub(super) mod register;
@@ -206,8 +206,7 @@ impl Changes {
     }
 
     /// Returns the positions of the entries that removals have ended. Their [`HoldFact`]s are void.
-    #[doc(hidden)]
-    pub fn expired(&self) -> &[Positions] {
+    pub(crate) fn expired(&self) -> &[Positions] {
         &self.expired
     }
 

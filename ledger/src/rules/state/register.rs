@@ -7,6 +7,7 @@ use candor_verify::canonical::{Value, parse_canonical};
 use candor_verify::digest::{DigestAlgorithm, TaggedDigest};
 use candor_verify::entry::tenant::{Change, ENCRYPTED_MEDIA_TYPE, Register};
 use candor_verify::ids::Seq;
+use candor_verify::internal::TaggedDigestExt as _;
 
 use super::keys::REGISTER_NAME;
 use super::{Key, Prefix, StateView, ViewError};

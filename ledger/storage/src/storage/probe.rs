@@ -38,7 +38,6 @@ impl fmt::Display for Probed {
 impl Storage {
     /// Writes, reads, replaces, lists, locks and deletes a file. A request that the location does
     /// not answer is a failure.
-    #[doc(hidden)]
     #[compiled_once]
     pub async fn probe(&self) -> anyhow::Result<Probed> {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?;

@@ -29,13 +29,11 @@ const PROBE: &str = "probe";
 
 impl Storage {
     /// Returns whether a reason of [`Self::purge`] or [`Self::overwrite`] is a lock that will end.
-    #[doc(hidden)]
     pub fn is_known_lock(reason: &str) -> bool {
         reason.contains(LOCKED)
     }
 
     /// Returns whether an upload so far was given a version.
-    #[doc(hidden)]
     pub fn has_versions(&self) -> bool {
         self.has_versions.load(Relaxed)
     }
@@ -43,7 +41,6 @@ impl Storage {
     /// Passes `visit` the files directly in `folder` that have a version, deleted or not, by name
     /// and possibly more than once, until it returns `false`. Returns whether this kind of storage
     /// lists versions.
-    #[doc(hidden)]
     pub async fn visit_versioned(
         &self,
         folder: &str,
@@ -61,7 +58,6 @@ impl Storage {
     }
 
     /// Returns the newest version of a file that `accept` takes, even if the file was deleted.
-    #[doc(hidden)]
     pub async fn find_version<T>(
         &self,
         file: &str,
@@ -133,7 +129,6 @@ impl Storage {
     }
 
     /// Replaces a file, and removes its older versions. Returns the reason if the bucket keeps one.
-    #[doc(hidden)]
     #[compiled_once]
     pub async fn overwrite(&self, file: &str, bytes: Bytes) -> anyhow::Result<Option<String>> {
         self.write(file, bytes.clone()).await?;
@@ -148,7 +143,6 @@ impl Storage {
     }
 
     /// Returns for how long a file is still locked, or `None` if it has no lock.
-    #[doc(hidden)]
     #[compiled_once]
     pub async fn locked_for(&self, file: &str) -> anyhow::Result<Option<Duration>> {
         #[cfg(feature = "s3")]
@@ -161,7 +155,6 @@ impl Storage {
     }
 
     /// Locks files for at least as long as the file `model` is locked, in their order.
-    #[doc(hidden)]
     #[compiled_once]
     pub async fn lock_like(&self, model: &str, files: &[&str]) -> anyhow::Result<()> {
         #[cfg(feature = "s3")]

@@ -5,8 +5,9 @@ use candor_ledger::entry::{Body, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{
     Builder, Checker, Cover, ExpectedIndex, INDEX_FORMAT_V3, IndexError, IndexEvidence,
-    IndexReport, Leaf, Name, ProvedExpiries, Run, verify_index_evidence,
+    IndexReport, Leaf, Name, Run, verify_index_evidence,
 };
+use candor_ledger::internal::ProvedExpiries;
 use candor_ledger::tree::root_at;
 use candor_ledger::verify::Outcome;
 use candor_test_support::indexed::{Indexed, decide, expire, person, record_run};

@@ -7,6 +7,7 @@ use candor_ledger::index::{
     Checker, ExpectedIndex, IndexError, IndexEvidence, IndexReport, Leaf, Name,
     verify_index_evidence,
 };
+use candor_ledger::internal::ValueExt as _;
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Outcome, Verdict};
 

@@ -10,6 +10,7 @@ use candor_ledger::index::{
     Builder, Checker, ExpectedIndex, ExpectedPerson, INDEX_FORMAT, IndexError, IndexEvidence,
     IndexReport, Name, ProvedRegister, RUN_SCHEMA, verify_index_evidence,
 };
+use candor_ledger::internal::TaggedDigestExt as _;
 use candor_ledger::verify::Outcome;
 use candor_test_support::indexed::{self, Indexed, decide_for, pseudonym};
 use candor_test_support::sample::{ORIGIN, TENANT};

@@ -3,8 +3,8 @@
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{Builder, Checker, Leaf, Name, Run, names};
+use candor_ledger::internal::base64;
 use candor_ledger::replay::ReadEntry;
-use candor_ledger::text::base64;
 use candor_ledger::tree::NodeHash;
 use serde_json::{Value, json};
 

@@ -73,12 +73,12 @@ fn key_files_round_trip_and_must_be_canonical() {
 fn a_damaged_slh_dsa_secret_is_refused_when_it_is_read() {
     let text = log_keys("a").to_secret_text();
     let secret = text.lines().nth(5).unwrap().rsplit(' ').next().unwrap();
-    let bytes = candor_ledger::text::parse_base64(secret).unwrap();
+    let bytes = candor_ledger::internal::parse_base64(secret).unwrap();
     assert_eq!(bytes.len(), 64);
     for at in [0, 16, 32, 48, 63] {
         let mut bytes = bytes.clone();
         bytes[at] ^= 1;
-        let damaged = text.replace(secret, &candor_ledger::text::base64(&bytes));
+        let damaged = text.replace(secret, &candor_ledger::internal::base64(&bytes));
         let error = SigningKeys::parse_secret_text(&damaged).err();
         // A bit flip in SK.prf leaves a valid key, because it affects only the hedging.
         let want = KeyFileError::Secret {

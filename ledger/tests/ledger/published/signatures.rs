@@ -3,6 +3,7 @@
 //! Our signatures have an empty context and most of theirs do not, but the underlying verifier is
 //! the same.
 
+use candor_ledger::internal::PublicKeyExt as _;
 use candor_ledger::signature::{Algorithm, PublicKey};
 use serde_json::Value;
 

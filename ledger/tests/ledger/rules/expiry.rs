@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use candor_ledger::canonical::{self, Object, Value};
 use candor_ledger::digest::{ChainHash, sha3_256};
 use candor_ledger::entry::{Body, Entry, Metadata, RECORD_LEN_MAX, Subject};
-use candor_ledger::expiry::{
+use candor_ledger::fingerprint::FingerprintFields;
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::{
     Accounting, CACHED, Count, Declared, ExpiredSet, Expiring, ExpiryRecord, Forgotten, Obstacle,
     Positions, RetentionPolicy, Stub, Totals, UNJUDGED, to_request,
 };
-use candor_ledger::fingerprint::FingerprintFields;
-use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::{ReplayExt as _, ValueExt as _, evolve_stub, evolve_with};
 use candor_ledger::replay::{Mode, Replay};
 use candor_ledger::rules::{
     self, AddRecord, EraseValue, EvolveError, Item, Key, MemoryState, Operation, Outcome, Params,
@@ -578,11 +579,11 @@ fn rebuild(lines: &[Vec<u8>]) -> MemoryState {
             let log = rules::log(&state).unwrap();
             let head = log.map_or(ChainHash::EMPTY, |log| log.head);
             accounting.push_stub(seq, head, &stub).unwrap();
-            rules::evolve_stub(&state, &stub)
+            evolve_stub(&state, &stub)
         } else {
             let entry = Entry::parse(line).unwrap();
             let step = accounting.push(&entry).unwrap();
-            rules::evolve_with(&state, &entry, line, &step.context)
+            evolve_with(&state, &entry, line, &step.context)
         };
         state.apply(&changes.unwrap());
 

@@ -10,9 +10,10 @@ use candor_ledger::entry::{
     Subject, Verdict,
 };
 use candor_ledger::escape::escaped;
-use candor_ledger::expiry::Forgotten;
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields, ResultOnlyFields};
 use candor_ledger::ids::{NodeId, RequestId, TreeSize};
+use candor_ledger::internal::decide_with;
+use candor_ledger::internal::expiry::Forgotten;
 use candor_ledger::policy::Policy;
 use candor_ledger::replay::{ReadEntry, Replay};
 use candor_ledger::rules::{
@@ -99,7 +100,7 @@ impl World {
             rules: self.rules,
             ..stamp(self.now, self.commands)
         };
-        let ruling = rules::decide_with(&self.state, &stamp, items, closes, forgotten).unwrap();
+        let ruling = decide_with(&self.state, &stamp, items, closes, forgotten).unwrap();
         self.commands += 1;
         self.state.apply(&ruling.changes);
         for (entry, line) in &ruling.entries {

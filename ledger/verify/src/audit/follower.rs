@@ -5,7 +5,7 @@
 //! later checkpoint must not count: it would turn a past rotation into a new one, and revive keys
 //! that were retired since. The seal's own receipt shows that it is the first after the entry.
 
-use crate::audit::anchoring::Observations;
+use crate::audit::anchoring::report::Observations;
 use crate::audit::evidence::LinkedHead;
 use crate::audit::receipt::{Receipt, ReceiptError};
 use crate::audit::succession::{Succession, SuccessionError};

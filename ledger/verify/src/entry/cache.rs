@@ -6,7 +6,8 @@ use super::EntryError;
 use super::fields::{Fields, base64, int, sha3};
 use super::subject::{Model, Subject};
 use super::write::SemanticMatch;
-use crate::format::canonical::{Object, ObjectView, Value};
+use crate::format::canonical::view::ObjectView;
+use crate::format::canonical::{Object, Value};
 use crate::format::fingerprint::Fingerprint;
 use crate::format::ids::{Seq, TreeSize};
 use crate::format::text;
@@ -447,8 +448,7 @@ impl Attestation {
     }
 
     /// Returns whether the auditor's signature over the statement is valid (strict RFC 8032).
-    #[doc(hidden)]
-    pub fn is_signed(&self, origin: &str, tenant: &str, subject: &Subject) -> bool {
+    pub(crate) fn is_signed(&self, origin: &str, tenant: &str, subject: &Subject) -> bool {
         let statement = self.statement(origin, tenant, subject);
         let key = PublicKey::from_bytes(Algorithm::Ed25519, &self.auditor);
         key.is_ok_and(|key| key.verify(statement.as_bytes(), &self.signature).is_ok())

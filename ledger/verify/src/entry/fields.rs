@@ -267,7 +267,6 @@ impl Fields {
 const FOUND_CHARS_MAX: usize = 80;
 
 /// Validates free text. An error is a phrase that completes "field `x` ...".
-#[doc(hidden)]
 pub fn text_problem(text: &str, len_max: usize) -> Option<String> {
     match text.len() {
         0 => Some("is empty".to_owned()),

@@ -474,7 +474,6 @@ pub struct ParamsError {
 }
 
 /// Validates the initial members and describes the first error.
-#[doc(hidden)]
 pub fn members_problem(members: &[Member]) -> Option<String> {
     let nodes = members.iter().map(|member| member.node);
     let keys = members.iter().map(|member| member.cosigner);
@@ -493,7 +492,6 @@ pub fn members_problem(members: &[Member]) -> Option<String> {
 }
 
 /// Validates an origin. An error is a phrase that completes "field `x` ...".
-#[doc(hidden)]
 pub fn origin_problem(origin: &str) -> Option<String> {
     if is_origin(origin) {
         return None;

@@ -8,7 +8,6 @@ use super::{Body, Entry};
 ///
 /// Each attempt that reaches the leader has an entry. A client repeats a lookup, with the same
 /// request ID, if the response does not arrive. Attempts with different outcomes all stay.
-#[doc(hidden)]
 pub fn without_repeated_lookups<'e>(
     oldest_first: impl DoubleEndedIterator<Item = &'e Entry>,
 ) -> Vec<&'e Entry> {

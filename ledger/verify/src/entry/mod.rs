@@ -16,28 +16,25 @@
 //! This module checks only an entry's format. `candor_ledger::rules` decides whether an entry is
 //! allowed at its position in the ledger.
 
-use crate::format::canonical::{self, JsonError, Object, ObjectView, Value, ValueView};
+use crate::format::canonical::view::{ObjectView, ValueView};
+use crate::format::canonical::{self, JsonError, Object, Value};
 use crate::format::digest::{ChainHash, TaggedDigest};
 use crate::format::ids::{RequestId, Seq};
 use crate::format::time::Micros;
 
-mod cache;
-#[doc(hidden)]
-pub mod expiry;
-mod fields;
-mod log;
-mod lookups;
+pub(crate) mod cache;
+pub(crate) mod expiry;
+pub(crate) mod fields;
+pub(crate) mod log;
+pub(crate) mod lookups;
 mod nonce;
 mod op;
-mod record;
-mod refusal;
+pub(crate) mod record;
+pub(crate) mod refusal;
 pub mod reserved;
-mod subject;
+pub(crate) mod subject;
 pub mod tenant;
-mod write;
-
-#[doc(hidden)]
-pub use lookups::without_repeated_lookups;
+pub(crate) mod write;
 
 pub use cache::{
     ATTEST_CONTEXT, ATTEST_SIGNATURE_LEN, Attestation, Expire, MissReason, ModelSupersede,
@@ -56,15 +53,6 @@ pub use record::{
 pub use refusal::{Refusal, Refused, SubjectState};
 pub use subject::{Model, Subject, SubjectError};
 pub use write::{MEDIA_TYPE_LEN_MAX, Metadata, SemanticMatch, Write};
-
-#[doc(hidden)]
-pub use self::{
-    fields::text_problem,
-    log::{members_problem, origin_problem},
-    record::{contents_problem, record_problem},
-    subject::escape,
-    write::{media_type_problem, number_problem},
-};
 
 use fields::Fields;
 
@@ -350,16 +338,9 @@ impl Body {
         }
     }
 
-    /// Appends the canonical form of [`Body::to_object`] without some of its keys.
-    #[doc(hidden)]
-    pub fn write_without(&self, keys: &[&str], out: &mut String) {
-        self.view_without(keys).write(out);
-    }
-
     /// Returns [`Body::to_object`] without some of its keys. Records and writes are large and
     /// frequent, so their members are borrowed.
-    #[doc(hidden)]
-    pub fn view_without(&self, keys: &[&str]) -> ValueView<'_> {
+    pub(crate) fn view_without(&self, keys: &[&str]) -> ValueView<'_> {
         match self {
             Self::RecordAdd(body) => body.view().without(keys).into(),
             Self::Write(body) => body.view().without(keys).into(),

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use super::EntryError;
 use super::fields::{Fields, int, sha3};
 use super::write::read_media_type;
-use crate::format::canonical::{Object, ObjectView, Value};
+use crate::format::canonical::view::ObjectView;
+use crate::format::canonical::{Object, Value};
 use crate::format::digest::TaggedDigest;
 use crate::format::fingerprint::name_problem;
 use crate::format::ids::Seq;
@@ -156,7 +157,6 @@ impl Erase {
 }
 
 /// Validates a record's size and depth. An error is a phrase that completes "field `x` ...".
-#[doc(hidden)]
 pub fn record_problem(record: &Object) -> Option<String> {
     let len = record.text_len();
     if len > RECORD_LEN_MAX {
@@ -171,7 +171,6 @@ pub fn record_problem(record: &Object) -> Option<String> {
 }
 
 /// Validates the number of contents, like [`record_problem`].
-#[doc(hidden)]
 pub fn contents_problem(count: usize) -> Option<String> {
     (count > CONTENTS_MAX).then(|| format!("has `{count}` roles, more than {CONTENTS_MAX}"))
 }

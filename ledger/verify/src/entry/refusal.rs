@@ -173,15 +173,13 @@ impl Refusal {
     }
 
     /// Returns the code and details as canonical JSON.
-    #[doc(hidden)]
-    pub fn to_text(&self) -> String {
+    pub(crate) fn to_text(&self) -> String {
         let object = self.to_object().with("reason", Some(self.code().into()));
         Value::Object(object).to_text()
     }
 
     /// Parses the output of [`Refusal::to_text`].
-    #[doc(hidden)]
-    pub fn parse(text: &str) -> Result<Self, EntryError> {
+    pub(crate) fn parse(text: &str) -> Result<Self, EntryError> {
         let mut fields = Fields::from_entry(canonical::parse_canonical(text.as_bytes())?)?;
         let refusal = Self::read(&mut fields)?;
         fields.finish()?;

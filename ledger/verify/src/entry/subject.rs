@@ -90,7 +90,6 @@ impl fmt::Display for Model {
 }
 
 /// Escapes an id, name or version for use in a subject.
-#[doc(hidden)]
 pub fn escape(part: &str) -> String {
     if part.contains(['%', '/']) {
         part.replace('%', "%25").replace('/', "%2F")

@@ -2,7 +2,8 @@
 
 use super::EntryError;
 use super::fields::{Fields, int};
-use crate::format::canonical::{ObjectView, Value};
+use crate::format::canonical::Value;
+use crate::format::canonical::view::ObjectView;
 use crate::format::decimal::Decimal;
 use crate::format::digest::TaggedDigest;
 use crate::format::fingerprint::{FingerprintFields, Pattern, name_problem, not_a_string};
@@ -123,8 +124,7 @@ impl Metadata {
 
     /// Validates the metadata. An error is the field's name and a phrase that completes "field `x`
     /// ...".
-    #[doc(hidden)]
-    pub fn problem(&self) -> Option<(&'static str, String)> {
+    pub(crate) fn problem(&self) -> Option<(&'static str, String)> {
         let names = [
             ("decision", &self.decision),
             ("observed_model_version", &self.observed_model_version),
@@ -181,7 +181,6 @@ impl SemanticMatch {
 }
 
 /// Validates a media type. An error is a phrase that completes "field `x` ...".
-#[doc(hidden)]
 pub fn media_type_problem(text: &str) -> Option<String> {
     let printable = |byte: u8| (0x20..=0x7e).contains(&byte);
     if text.is_empty() || text.len() > MEDIA_TYPE_LEN_MAX {
@@ -195,7 +194,6 @@ pub fn media_type_problem(text: &str) -> Option<String> {
 }
 
 /// Checks that a number fits in an entry. An error is a phrase that completes "field `x` ...".
-#[doc(hidden)]
 pub fn number_problem(number: u64) -> Option<String> {
     let error = Value::try_from(number).err()?;
     Some(format!("is too large: {error}"))

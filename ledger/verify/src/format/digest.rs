@@ -165,8 +165,7 @@ impl TaggedDigest {
 
 impl TaggedDigest {
     /// Parses the canonical form used in entries, which requires the tag.
-    #[doc(hidden)]
-    pub fn parse_tagged(text: &str) -> Option<Self> {
+    pub(crate) fn parse_tagged(text: &str) -> Option<Self> {
         // A missing tag is the only non-canonical form that `parse` accepts.
         if !text.contains(':') {
             return None;

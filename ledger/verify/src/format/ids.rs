@@ -89,8 +89,7 @@ impl RequestId {
     }
 
     /// Like [`RequestId::parse`], but without an error value.
-    #[doc(hidden)]
-    pub fn read(text: &[u8; 36]) -> Option<Self> {
+    pub(crate) fn read(text: &[u8; 36]) -> Option<Self> {
         let mut digits = [0; 32];
         let mut unfilled = digits.as_mut_slice();
         let mut rest = text.as_slice();
@@ -111,8 +110,7 @@ impl RequestId {
     }
 
     /// The text form.
-    #[doc(hidden)]
-    pub fn to_ascii(self) -> [u8; 36] {
+    pub(crate) fn to_ascii(self) -> [u8; 36] {
         let mut buffer = hex::Buffer::<16>::new();
         let mut digits = buffer.format(&self.0).as_bytes();
         let mut text = [b'-'; 36];

@@ -51,8 +51,7 @@ pub fn read(bytes: &[u8]) -> Result<String, TextError> {
 }
 
 /// Drops the byte-order mark that some editors put before UTF-8.
-#[doc(hidden)]
-pub fn without_bom(bytes: &[u8]) -> &[u8] {
+pub(crate) fn without_bom(bytes: &[u8]) -> &[u8] {
     bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
 }
 
@@ -63,20 +62,17 @@ pub(crate) fn parse_decimal(text: &str) -> Option<u64> {
 }
 
 /// Encodes padded base64 (RFC 4648 section 4).
-#[doc(hidden)]
-pub fn base64(bytes: &[u8]) -> String {
+pub(crate) fn base64(bytes: &[u8]) -> String {
     BASE64_STANDARD.encode(bytes)
 }
 
 /// Decodes base64 (RFC 4648 section 4), requiring padding and zero trailing bits.
-#[doc(hidden)]
-pub fn parse_base64(text: &str) -> Option<Vec<u8>> {
+pub(crate) fn parse_base64(text: &str) -> Option<Vec<u8>> {
     BASE64_STANDARD.decode(text).ok()
 }
 
 /// Decodes lower-case hex of exactly `N` bytes.
-#[doc(hidden)]
-pub fn parse_hex<const N: usize>(text: impl AsRef<[u8]>) -> Option<[u8; N]> {
+pub(crate) fn parse_hex<const N: usize>(text: impl AsRef<[u8]>) -> Option<[u8; N]> {
     let text = text.as_ref();
     // The library also takes capitals and `0x`. Without an early exit, this check is vectorized.
     let is_foreign = |byte: &u8| byte.is_ascii_uppercase() || *byte == b'x';

@@ -71,8 +71,7 @@ impl Micros {
     }
 
     /// The text form.
-    #[doc(hidden)]
-    pub fn to_ascii(self) -> [u8; 27] {
+    pub(crate) fn to_ascii(self) -> [u8; 27] {
         let micros = self.0.min(Self::MAX.0);
         let seconds = micros / 1_000_000;
         let (year, month, day) = civil_from_days(seconds / 86_400);

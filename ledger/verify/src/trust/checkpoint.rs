@@ -277,8 +277,7 @@ pub fn verify_note(
 
 /// Runs the part of [`verify_note`] that depends on the members. The note's log signatures must
 /// already be verified.
-#[doc(hidden)]
-pub fn check_cosigners(
+pub(crate) fn check_cosigners(
     note: &Note,
     checkpoint: Checkpoint,
     keys: &KeySet,

@@ -181,7 +181,7 @@ pub(crate) fn is_origin(origin: &str) -> bool {
     printable && (1..=ORIGIN_LEN_MAX).contains(&origin.len())
 }
 
-#[doc(hidden)]
+/// Fails unless the text may be a log's origin.
 pub fn check_origin(origin: &str) -> Result<(), KeySetError> {
     if is_origin(origin) {
         Ok(())

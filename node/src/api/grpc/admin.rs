@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use candor_ledger::entry::reserved;
-use candor_ledger::fingerprint::name_problem;
+use candor_ledger::internal::name_problem;
 use candor_ledger::rules::RULES_V4;
 use candor_ledger::rules::roles::SIGN_IN_PREFIX;
 use candor_ledger::time::Micros;

@@ -8,9 +8,10 @@
 use bytes::Bytes;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Body, Entry, Model, ReadAsOf, Subject};
-use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::StoredResultExt as _;
+use candor_ledger::internal::expiry::ExpiredSet;
 use candor_ledger::rules::{
     self, Effective, Operation, PastBuilder, PastError, StateView as _, StoredResult,
 };

@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use candor_ledger::entry::Subject;
-use candor_ledger::expiry::{ExpiredSet, Stub, leaf_of};
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
+use candor_ledger::internal::expiry::{ExpiredSet, Stub, leaf_of};
 use candor_ledger::rules;
 use candor_proto::audit_v1::audit_service_server::AuditService;
 use candor_proto::audit_v1::{
@@ -16,6 +16,7 @@ use candor_proto::audit_v1::{
     ResolveFingerprintRequest, ResolveFingerprintResponse, get_receipt_request, range_item,
 };
 use candor_proto::header;
+use candor_proto::internal::UNSEALED;
 use tonic::{Request, Response, Status};
 
 use super::cache::{ProofOptions, refused};
@@ -527,7 +528,7 @@ methods! {
             &self,
             request: Request<ListLifecycleRequest>,
         ) -> Result<Response<ListLifecycleResponse>, Status> {
-            let wants_seal = !request.metadata().contains_key(header::UNSEALED);
+            let wants_seal = !request.metadata().contains_key(UNSEALED);
             let method = "/candor.audit.v1.AuditService/list_lifecycle";
             self.handle(request, method, async move |api, call, message| {
                 api.lifecycle_page(call, message, wants_seal).await

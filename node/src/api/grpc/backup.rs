@@ -8,7 +8,7 @@ use candor_proto::audit_v1::{
     FoundValue, GetValuesRequest, GetValuesResponse, ListCheckpointsRequest,
     ListCheckpointsResponse, ReportBackupRequest, ReportBackupResponse, StoredValue,
 };
-use candor_proto::backup_state::BackupState;
+use candor_proto::internal::backup_state::BackupState;
 
 use super::call::Call;
 use super::{Api, convert};

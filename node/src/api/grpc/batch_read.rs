@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 
 use bytes::Bytes;
-use candor_ledger::batch_read::{self, BYTES_MAX, RECORDS_MAX};
-use candor_ledger::contents::packing::{Form, KEY_ROLE};
-use candor_ledger::contents::piece::DEPTH_MAX;
 use candor_ledger::entry::{Body, CONTENTS_MAX, Content, RECORD_LEN_MAX, Subject};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::batch_read::{self, BYTES_MAX, RECORDS_MAX};
+use candor_ledger::internal::packing::{Form, KEY_ROLE};
+use candor_ledger::internal::piece::DEPTH_MAX;
 use candor_ledger::rules::{Operation, ReadContent, StateView as _};
 use candor_proto::audit_v1::Acknowledgement;
 use candor_proto::record_v1::read_service_server::ReadService;

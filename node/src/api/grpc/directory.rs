@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use candor_ledger::entry::{Body, Entry, tenant};
-use candor_proto::header;
+use candor_proto::internal::BACKUP_BEHIND;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
 use super::Api;
@@ -39,7 +39,7 @@ impl<E: Env> Api<E> {
     pub(super) fn add_backup_header(&self, headers: &mut MetadataMap) {
         let gate = self.cluster.env.gate();
         if gate.is_some_and(WriteGate::is_backup_overdue) {
-            headers.insert(header::BACKUP_BEHIND, MetadataValue::from_static("1"));
+            headers.insert(BACKUP_BEHIND, MetadataValue::from_static("1"));
         }
     }
 

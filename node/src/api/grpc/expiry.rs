@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use candor_ledger::canonical::{self, Value};
 use candor_ledger::entry::{Entry, Subject, reserved};
-use candor_ledger::expiry::{
+use candor_ledger::ids::{RequestId, Seq};
+use candor_ledger::index::Run;
+use candor_ledger::internal::expiry::{
     self, Declaration, Declared, Expiring, ExpiryRecord, Forgotten, Obstacle, Removal,
     RetentionPolicy, Totals,
 };
-use candor_ledger::ids::{RequestId, Seq};
-use candor_ledger::index::Run;
 use candor_ledger::rules::{self, Key, Operation, RULES_V5, Request, ViewError, settings};
 use candor_ledger::time::Micros;
 use candor_proto::record_v1::RecordItem;

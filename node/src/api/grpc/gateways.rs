@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::name_problem;
 use candor_ledger::time::Micros;
 use candor_proto::record_v1::gateway_service_server::GatewayService;
 use candor_proto::record_v1::{

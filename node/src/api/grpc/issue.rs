@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use candor_ledger::entry::reserved;
 use candor_ledger::ids::Seq;
-use candor_ledger::issued;
+use candor_ledger::internal::issued;
 use candor_ledger::rules::{Index, Key, Prefix};
 use candor_proto::audit_v1::Acknowledgement;
 use candor_proto::record_v1::issue_service_server::IssueService;

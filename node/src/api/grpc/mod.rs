@@ -59,7 +59,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use candor_ledger::rules::{self, LogState, Outcome};
 use candor_proto::audit_v1::{Acknowledgement, Recorded};
-use candor_proto::backup_state::BackupState;
+use candor_proto::internal::backup_state::BackupState;
 use candor_proto::raft_v1::ForwardRequest;
 use candor_proto::{error_domain, error_metadata, header};
 use prost::Message;

@@ -3,6 +3,7 @@
 
 use candor_proto::access_v1::{GetCallerRequest, GetCallerResponse};
 use candor_proto::header;
+use candor_proto::internal::{CLOCK_DOUBT, SILENT_NODES};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status};
 
@@ -28,10 +29,7 @@ impl<E: Env> Service<E> {
 
         let headers = response.metadata_mut();
         if let Some(doubt) = self.0.clock_doubt() {
-            headers.insert_bin(
-                header::CLOCK_DOUBT,
-                MetadataValue::from_bytes(doubt.as_bytes()),
-            );
+            headers.insert_bin(CLOCK_DOUBT, MetadataValue::from_bytes(doubt.as_bytes()));
         }
         let backed_up = self.0.cluster.metrics.backup_created.get();
         if may_audit && backed_up > 0 {
@@ -58,7 +56,7 @@ impl<E: Env> Api<E> {
         if !silent.is_empty()
             && let Ok(nodes) = silent.join(",").parse()
         {
-            headers.insert(header::SILENT_NODES, nodes);
+            headers.insert(SILENT_NODES, nodes);
         }
 
         let mut backup = self.backup.lock().clone();

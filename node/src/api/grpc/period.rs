@@ -6,11 +6,9 @@
 
 use std::cmp::Ordering;
 
-use candor_ledger::batch_read;
 use candor_ledger::entry::{Body, Entry, Subject, tenant};
-use candor_ledger::expiry;
 use candor_ledger::index::Event;
-use candor_ledger::issued;
+use candor_ledger::internal::{batch_read, expiry, issued};
 use candor_ledger::rules::{self, Index, privileged, roles, settings};
 
 use super::Api;

@@ -7,6 +7,7 @@ use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{self, Body};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::ObjectExt as _;
 use candor_ledger::rules::roles::Roles;
 use candor_ledger::rules::{AddRecord, Operation, ReadContent, StateView as _, privileged};
 use candor_ledger::time::Micros;

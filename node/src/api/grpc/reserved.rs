@@ -2,16 +2,14 @@
 //! tenants may read them, because their evidence includes them.
 
 use bytes::Bytes;
-use candor_ledger::batch_read;
 use candor_ledger::entry::{Body, Entry, reserved};
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::issued;
+use candor_ledger::internal::{batch_read, issued};
 use candor_ledger::rules::Operation;
 use candor_proto::record_v1::{ReadContentRequest, ReadContentResponse};
 
-use super::Api;
 use super::call::{Call, require_right};
-use super::period;
+use super::{Api, period};
 use crate::api::access::BATCH_ADD;
 use crate::api::principal::{Principal, Right};
 use crate::data::store::none_if_damaged;

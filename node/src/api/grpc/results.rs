@@ -4,11 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
-use candor_ledger::rules::{
-    Key, LogState, ModelSupersede, Operation, Prefix, REFRESH_REASON, Supersede,
-};
+use candor_ledger::internal::{PrefixExt as _, REFRESH_REASON, name_problem};
+use candor_ledger::rules::{Key, LogState, ModelSupersede, Operation, Prefix, Supersede};
 use candor_proto::audit_v1::Acknowledgement;
 use candor_proto::cache_v1::result_service_server::ResultService;
 use candor_proto::cache_v1::store_result::Outcome;

@@ -3,22 +3,20 @@
 use std::ops::RangeInclusive;
 
 use candor_ledger::entry::Subject;
-use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::{name_problem, search_names};
 use candor_ledger::rules::{Index, model_name};
-use candor_ledger::search_names;
 use candor_ledger::time::Micros;
 use candor_proto::error_metadata;
 use candor_proto::record_v1::search_service_server::SearchService;
 use candor_proto::record_v1::{BatchFindRequest, BatchFindResponse, FindRequest, FindResult};
 
-use super::Api;
 use super::call::Call;
 use super::convert::parse_entry;
 use super::index_scan::{IndexScan, Step};
 use super::pages::{page_size, page_token};
-use super::period;
 use super::proofs::ProofBase;
+use super::{Api, period};
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 

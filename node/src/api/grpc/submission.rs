@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use candor_ledger::batch_read;
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::{RequestId, Seq};
-use candor_ledger::issued;
+use candor_ledger::internal::{batch_read, issued};
 use candor_ledger::rules::{Item, LogState, Operation, Outcome, Request};
 use candor_ledger::time::Micros;
 use candor_proto::error_metadata;

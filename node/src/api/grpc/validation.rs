@@ -5,14 +5,13 @@ use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
 use candor_ledger::entry::tenant::{self, PERSONS_FIELD, Register};
-use candor_ledger::expiry;
 use candor_ledger::fingerprint::FingerprintFields;
+use candor_ledger::internal::{TaggedDigestExt as _, expiry};
 use candor_ledger::rules::register::{is_keyed, is_under_a_usable_key, requires_keys};
 use candor_ledger::rules::roles::{self, RoleChange};
-use candor_ledger::rules::settings;
 use candor_ledger::rules::{
     AddRecord, Key, Operation, RULES_V4, RULES_V5, RULES_V6, Record, Request, Set, StateView as _,
-    ViewError,
+    ViewError, settings,
 };
 use candor_schemas::Verdict;
 use candor_schemas::personal::{CONTENT_DIGESTS, is_person_alias};

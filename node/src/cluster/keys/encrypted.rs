@@ -1,7 +1,7 @@
 //! Key files that are encrypted with a passphrase, in the format of `age`.
 
 use age::scrypt::{Identity, Recipient};
-use candor_ledger::text::without_bom;
+use candor_ledger::internal::without_bom;
 
 /// scrypt with 2^18 blocks, as in `age -p`. It takes 256 MiB and about a second.
 const WORK_FACTOR: u8 = 18;

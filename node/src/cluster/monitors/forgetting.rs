@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::ids::TreeSize;
+use candor_ledger::internal::expiry::ExpiredSet;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 

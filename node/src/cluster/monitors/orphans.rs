@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use candor_ledger::entry::{Body, Entry};
-use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::ExpiredSet;
 use candor_ledger::rules::{Key, Prefix, StateView as _, ViewError};
 use tokio::sync::oneshot;
 use tokio::task::coop::consume_budget;

@@ -11,7 +11,7 @@ use candor_ledger::ids::{NodeId, TreeSize};
 use candor_ledger::note::NoteSignature;
 use candor_ledger::tree::NodeHash;
 use candor_proto::error_domain;
-use candor_proto::header;
+use candor_proto::internal::APPLIED_INDEX;
 use candor_proto::raft_v1::peer_service_client::PeerServiceClient;
 use candor_proto::raft_v1::{
     CallRequest, ClockRequest, CosignRequest, ForwardRequest, HandshakeRequest, SettleRequest,
@@ -159,7 +159,7 @@ impl<E: Env> Peers<E> {
                 CLOCK_TIMEOUT,
                 |mut client, session| async move {
                     let response = client.clock(ClockRequest { session }).await?;
-                    let header = response.metadata().get(header::APPLIED_INDEX);
+                    let header = response.metadata().get(APPLIED_INDEX);
                     let applied = header.and_then(|value| value.to_str().ok()?.parse().ok());
                     let now = self.shared.env.monotonic();
                     self.reports().note_applied(applied.unwrap_or(0), now);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::rules::RULES_NEWEST;
 use candor_ledger::tree::NodeHash;
-use candor_proto::header;
+use candor_proto::internal::APPLIED_INDEX;
 use candor_proto::raft_v1::peer_service_server::PeerService;
 use candor_proto::raft_v1::{
     CallRequest, CallResponse, ClockRequest, ClockResponse, CosignRequest, CosignResponse, Differs,
@@ -181,7 +181,7 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
             tokens_digest: Bytes::copy_from_slice(&node.tokens_digest()),
         });
         let headers = response.metadata_mut();
-        headers.insert(header::APPLIED_INDEX, node.applied_index().into());
+        headers.insert(APPLIED_INDEX, node.applied_index().into());
         Ok(response)
     }
 

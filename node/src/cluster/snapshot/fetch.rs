@@ -44,7 +44,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The providers of entries and notes: peers, or a test double.
 pub trait Sources: Send + Sync + 'static {
     /// Returns the members' addresses as of the time when this node was added.
-    #[doc(hidden)]
     fn invitation(&self) -> BTreeMap<u64, String> {
         BTreeMap::new()
     }

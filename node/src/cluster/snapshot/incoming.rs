@@ -15,8 +15,8 @@ use std::io;
 use bytes::Bytes;
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::Entry;
-use candor_ledger::expiry::hashes_of;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::hashes_of;
 use candor_ledger::tree::{Frontier, NodeHash};
 
 use crate::data::store::{AdoptedFile, ExpiryTraces, LedgerReader, StoreError, leaves_of};

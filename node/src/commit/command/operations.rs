@@ -10,6 +10,7 @@ use candor_ledger::entry::{
 };
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields, ResultOnlyFields};
 use candor_ledger::ids::{NodeId, RequestId, Seq, TreeSize};
+use candor_ledger::internal::ObjectExt as _;
 use candor_ledger::rules::{
     AddRecord, Admin, Attest, Change, EraseValue, Get, ModelSupersede, Operation, ReadAsOf,
     ReadContent, Request, Revoke, Set, Supersede,

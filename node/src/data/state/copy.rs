@@ -6,7 +6,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use candor_ledger::expiry::ExpiredSet;
+use candor_ledger::internal::expiry::ExpiredSet;
 use candor_ledger::rules::Key;
 
 use super::Claim;

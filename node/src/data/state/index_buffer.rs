@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::search_names;
 use candor_ledger::rules::{Index, Key, Prefix, RULES_V5, names};
-use candor_ledger::search_names;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::packing::{PRESENT, index_key};

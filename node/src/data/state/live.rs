@@ -6,8 +6,9 @@ use std::sync::Arc;
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::Subject;
 use candor_ledger::entry::tenant::Register;
-use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::ChangesExt as _;
+use candor_ledger::internal::expiry::ExpiredSet;
 use candor_ledger::rules::{
     self, Changes, Key, Prefix, Record, StateDigest, StateView, ViewError, register,
 };

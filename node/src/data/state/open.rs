@@ -1,9 +1,10 @@
 //! Opens the state: loads the store if it matches the ledger, and otherwise replays the ledger.
 
 use candor_ledger::entry::{Entry, EntryError};
-use candor_ledger::expiry::Stub;
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::rules::{EvolveError, Overlay, ViewError, evolve_stub, evolve_with};
+use candor_ledger::internal::expiry::Stub;
+use candor_ledger::internal::{Overlay, evolve_stub, evolve_with};
+use candor_ledger::rules::{EvolveError, ViewError};
 
 use super::check::PROGRESS_INTERVAL;
 use super::replay::ReplayedExpiries;

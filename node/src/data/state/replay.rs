@@ -7,8 +7,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use candor_ledger::entry::Entry;
-use candor_ledger::expiry::{Context, ExpiredSet, Expiring, ExpiryRecord, Forgotten, Stub};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::{
+    Context, ExpiredSet, Expiring, ExpiryRecord, Forgotten, Stub,
+};
 
 use crate::data::pages::Pages;
 use crate::data::store::{LedgerReader, StoreError};

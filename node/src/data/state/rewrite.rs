@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use candor_ledger::expiry::ExpiredSet;
+use candor_ledger::internal::expiry::ExpiredSet;
 
 use super::cached_store::CachedStore;
 use super::copy::{PartialCopy, STEP_RECORDS};

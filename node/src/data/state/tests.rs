@@ -10,12 +10,13 @@ use candor_ledger::digest::{ChainHash, TaggedDigest, sha3_256};
 use candor_ledger::entry::{
     Body, ClusterId, Entry, Genesis, LogKeys, Member, Metadata, Nonce, RecordAdd, Subject,
 };
-use candor_ledger::expiry::Forgotten;
 use candor_ledger::fingerprint::{ExactFields, FingerprintFields};
 use candor_ledger::ids::{NodeId, RequestId, Seq, TreeSize};
+use candor_ledger::internal::decide_with;
+use candor_ledger::internal::expiry::Forgotten;
 use candor_ledger::rules::{
     Changes, Get, Item, Key, Operation, Params, Prefix, RULES_V1, Record, Request, Ruling, Set,
-    Stamp, StateDigest, StateView, decide_with,
+    Stamp, StateDigest, StateView,
 };
 use candor_ledger::time::Micros;
 

@@ -5,7 +5,7 @@
 //! damaged location fails two of these checks, which identifies it. With several damaged locations
 //! the reported one may be off by one, but the damage itself is still certain.
 
-use candor_ledger::expiry::leaf_of;
+use candor_ledger::internal::expiry::leaf_of;
 use candor_ledger::tree::{NodeHash, node_hash};
 
 use super::entries::ENTRY_BYTES_MAX;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use candor_ledger::checkpoint::Checkpoint;
-use candor_ledger::expiry::hashes_of;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::hashes_of;
 
 use super::entries::{self, EntryWriter};
 use super::expired::ExpiryTraces;

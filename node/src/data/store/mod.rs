@@ -76,7 +76,6 @@ mod values;
 
 pub(crate) use self::archive::adoption::AdoptedFile;
 pub(crate) use self::archive::mover::Mover;
-#[doc(hidden)]
 pub use self::archived::index::reencode_archive_index;
 pub(crate) use self::checkpoint_index::RetainedCheckpoints;
 pub use self::checkpoint_index::{CheckpointIndex, CheckpointMeta};
@@ -94,7 +93,6 @@ pub(crate) use self::key_history::NamedKeySet;
 pub use self::ledger::Ledger;
 pub use self::marker::Marker;
 pub use self::marker_writer::{MarkerDraft, MarkerWriter};
-#[doc(hidden)]
 pub use self::read_only::ReadOnlyStore;
 pub use self::reader::{LedgerReader, Tip};
 pub use self::recover::OpenedLedger;

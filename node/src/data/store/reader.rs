@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::{Body, Entry, MemberChange};
-use candor_ledger::expiry::hashes_of;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::hashes_of;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{
     Frontier, NodeHash, Nodes, PathError, consistency_path, inclusion_path, root_at,

@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use candor_ledger::expiry::hashes_of;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::hashes_of;
 use candor_ledger::tree::{Frontier, NodeHash, inclusion_path, leaf_hash, verify_inclusion};
 use parking_lot::{Mutex, RwLock};
 
@@ -21,17 +21,14 @@ use super::dirty::DirtyTracker;
 use super::entries::{EntryFiles, EntryWriter, OFFSET_BYTES};
 use super::expired::Expiries;
 use super::files::{LedgerFiles, PublishedTip};
-use super::format;
 use super::marker::{self, Slots};
 use super::reader::path_error;
-use super::redo;
 use super::registry::{Damage, DamageRegistry};
-use super::tails;
 use super::thinning::Thinner;
 use super::tree::{self, RecentNodes, TreeFiles, TreeWriter};
 use super::truncate::truncate_dir;
 use super::values::{PackWriter, Values, recover_erasure};
-use super::{Layout, Ledger, Marker, MarkerWriter, StoreError, names};
+use super::{Layout, Ledger, Marker, MarkerWriter, StoreError, format, names, redo, tails};
 use crate::env::Disk;
 
 /// The number of newest entry files whose last line a start reads. The older ones are only listed,

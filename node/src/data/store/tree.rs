@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-use candor_ledger::expiry::leaf_of;
+use candor_ledger::internal::expiry::leaf_of;
 use candor_ledger::tree::{Frontier, NodeHash};
 
 use super::dirty::DirtyTracker;

@@ -22,7 +22,6 @@
 //! until they are read again.
 
 // Public for its fuzz target.
-#[doc(hidden)]
 pub mod frame;
 mod index;
 mod latency;

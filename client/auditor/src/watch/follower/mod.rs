@@ -19,16 +19,16 @@ use std::time::Instant;
 
 use candor_ledger::entry::{Entry, Member, Op};
 use candor_ledger::escape::escaped;
-use candor_ledger::expiry::{Stub, leaf_of};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{Checker, IndexError};
+use candor_ledger::internal::entries::unreadable;
+use candor_ledger::internal::expiry::{Stub, leaf_of};
 use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_ledger::proof::TlogProof;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::rules::EvolveError;
 use candor_ledger::tree::{Nodes as _, inclusion_path, root_at};
-use candor_ledger::verify::entries::unreadable;
 use candor_ledger::verify::{Fault, Finding};
 use candor_storage::index::Directory;
 
@@ -40,12 +40,11 @@ use super::expiries::Expiries;
 use super::metrics::Metrics;
 use super::policy::{FollowedPolicy, SignedCheckpoint};
 use super::replayed::{Position, ReplayedLedger, StallReason};
-use super::rules;
 use super::source::Source;
 use super::spool::SpoolReader;
 use super::state_dir::StateDir;
 use super::store::Store;
-use super::store_dirs;
+use super::{rules, store_dirs};
 use crate::expiry::KnownExpiries;
 use crate::misbehaviour::seal_fault;
 

@@ -9,10 +9,10 @@ use candor_ledger::anchoring::OutsideProofs;
 use candor_ledger::canonical::Object;
 use candor_ledger::entry::{Body, ClusterId, RulesChange, Subject, reserved};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::base64;
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::rules::RULES_V2;
-use candor_ledger::text::base64;
 use serde_json::Value;
 use tempfile::TempDir;
 

@@ -12,13 +12,13 @@ use candor_ledger::entry::{
     Body, Content, Erase, KeysChange, LogKeys, Member, MemberChange, RecordAdd, RulesChange,
     Subject, reserved,
 };
-use candor_ledger::expiry::{UNJUDGED, VIOLATION};
 use candor_ledger::head::Head;
 use candor_ledger::ids::{NodeId, Seq, TreeSize};
+use candor_ledger::internal::expiry::{UNJUDGED, VIOLATION};
+use candor_ledger::internal::{ObjectExt as _, base64};
 use candor_ledger::note::{Note, NoteSignature, VerifierKey};
 use candor_ledger::rules::{AddRecord, EraseValue, Operation, RULES_V3, RULES_V4, Request};
 use candor_ledger::signing::{CosignerKey, HeadKey, SigningKeys, WitnessKey};
-use candor_ledger::text::base64;
 use candor_ledger::tree::{consistency_path, root_at};
 use reqwest::Method;
 use serde_json::{Value, json};

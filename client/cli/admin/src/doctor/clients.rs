@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use candor_client::internal::ClientExt as _;
 use candor_client::{Connection, Fault, KeyRing, Search};
 use candor_ledger::checkpoint::majority;
 use candor_ledger::entry::tenant::Register;

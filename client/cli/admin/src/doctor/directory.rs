@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use candor_client::LedgerDirectory;
-use candor_client::owner::CONSOLE_DATA;
+use candor_client::internal::LedgerDirectory;
+use candor_client::internal::owner::CONSOLE_DATA;
 use candor_services::backup::{self as stored, Location, Rival, Standing};
 use tokio::time::{Instant, sleep, timeout};
 

@@ -6,8 +6,8 @@ use anyhow::{Context as _, ensure};
 use candor_client::Source;
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Body, Entry};
-use candor_ledger::expiry::Stub;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::Stub;
 use candor_node::cluster::events;
 
 use super::report::{Check, Finding};

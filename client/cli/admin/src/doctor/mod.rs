@@ -28,7 +28,6 @@ mod report;
 mod services;
 mod volumes;
 
-#[doc(hidden)]
 pub use directory::{
     Directory, clock_remedy, damage_remedy, describe_rival, has_retention_schedule,
 };
@@ -80,7 +79,6 @@ pub async fn run(cluster: &Cluster, options: &Options<'_>) -> Report {
 }
 
 /// Like [`run`]. A ledger's directory needs no further node and no witness, but a current backup.
-#[doc(hidden)]
 #[compiled_once(not_send)]
 pub async fn run_for(
     directory: Option<&Directory>,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use candor_audit::anchors::{CHECKPOINT_EXTENSION, Day};
+use candor_client::internal::ClientExt as _;
 use candor_client::{AnchorOptions, Client, ErrorCode, StoredHead, VerifiedCheckpoint};
 use candor_ledger::head::Head;
 use candor_ledger::ids::{Seq, TreeSize};

@@ -56,7 +56,6 @@ pub struct Options {
     /// Runs the demo.
     pub demo: bool,
     /// Adds the demo's measurements and commands to its results.
-    #[doc(hidden)]
     pub verbose: bool,
     /// The prices of prompt and output tokens, with which the demo reports the cost saved.
     pub prices: Option<(Price, Price)>,
@@ -71,10 +70,8 @@ pub struct Options {
     /// The gateway's upstream. Default: a mock model.
     pub upstream: Option<String>,
     /// The calls that the gateway serves from the cache. Default: all.
-    #[doc(hidden)]
     pub cache: Option<CacheMode>,
     /// Makes the gateway store requests and responses.
-    #[doc(hidden)]
     pub store_content: Option<bool>,
     /// Runs the console while serving.
     pub console: bool,

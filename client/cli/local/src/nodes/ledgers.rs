@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use candor_ledger::entry::Entry;
-use candor_ledger::expiry::{Stub, hashes_of};
+use candor_ledger::internal::expiry::{Stub, hashes_of};
 use candor_node::env::offline::{entry_files, read_entry_file};
 
 use super::cluster::Cluster;

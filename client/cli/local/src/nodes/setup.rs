@@ -158,7 +158,6 @@ impl Setup {
     }
 
     /// Uses slow Raft timers, for a test in which the leader does not fail.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_failover(mut self) -> Self {
         self.timers = SLOW_TIMERS;

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use candor_admin::doctor::{clock_remedy, has_retention_schedule};
-use candor_client::LedgerDirectory;
+use candor_client::internal::LedgerDirectory;
 use candor_storage::file;
 use tokio::time::Instant;
 

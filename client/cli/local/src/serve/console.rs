@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use candor_client::LedgerDirectory;
+use candor_client::internal::LedgerDirectory;
 use candor_gateway::Settings;
 use candor_services::anchor;
 use tokio::process::Command;

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use candor_admin::doctor::describe_rival;
-use candor_client::{Config, Connection, Environment, LedgerDirectory, LocalLedger, Source};
+use candor_client::internal::LedgerDirectory;
+use candor_client::{Config, Connection, Environment, LocalLedger, Source};
 use candor_macros::compiled_once;
 use candor_services::backup::{Location, Rival, Standing};
 use candor_storage::file;

@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use candor_admin::init::ExistingLedger;
-use candor_client::{Client, Connection, DirectoryLock, LedgerDirectory};
+use candor_client::internal::{DirectoryLock, LedgerDirectory};
+use candor_client::{Client, Connection};
 use candor_gateway::Journal;
 use candor_services::files::read_text;
 use candor_storage::file;
@@ -61,7 +62,6 @@ impl Handover {
     }
 
     /// Returns a warning for each setting of the directory that the deployment does not get.
-    #[doc(hidden)]
     pub fn left_behind(&self, backup_to: Option<&str>) -> anyhow::Result<Vec<String>> {
         let mut warnings = Vec::new();
         for (name, keys) in configs::edited_keys(&self.root)? {

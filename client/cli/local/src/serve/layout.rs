@@ -1,6 +1,6 @@
 //! The names of the files in a ledger's directory. The server works in that directory.
 
-use candor_client::LedgerDirectory;
+use candor_client::internal::LedgerDirectory;
 
 pub(super) const TENANT: &str = "default";
 /// The tenant of the token that is about the whole ledger.
@@ -33,8 +33,8 @@ pub(super) const GATEWAY_CONFIG: &str = "gateway.toml";
 pub(super) const ANCHOR_CONFIG: &str = "anchor.toml";
 
 // These are written anew at each start.
-pub(super) const OPERATOR_CLIENT: &str = candor_client::owner::OPERATOR;
-pub(super) const ADMINISTRATOR_CLIENT: &str = candor_client::owner::ADMINISTRATOR;
+pub(super) const OPERATOR_CLIENT: &str = candor_client::internal::owner::OPERATOR;
+pub(super) const ADMINISTRATOR_CLIENT: &str = candor_client::internal::owner::ADMINISTRATOR;
 pub(super) const GATEWAY_CLIENT: &str = ".gateway-client.toml";
 pub(super) const ANCHOR_CLIENT: &str = ".anchor-client.toml";
 
@@ -55,7 +55,7 @@ pub(super) const RESTORED: &str = "data/restored";
 pub(super) const DAMAGED: &str = "data/damaged";
 /// The directory in which a restore is prepared. It exists until that is complete.
 pub(super) const RESTORING: &str = ".restoring";
-pub(super) const CONSOLE_DATA: &str = candor_client::owner::CONSOLE_DATA;
+pub(super) const CONSOLE_DATA: &str = candor_client::internal::owner::CONSOLE_DATA;
 pub(super) const LOG: &str = "serve.log";
 /// Names the deployment that has taken the ledger over.
 pub(super) const MOVED: &str = "moved-to-cluster";

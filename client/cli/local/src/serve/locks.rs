@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::ensure;
-use candor_client::{DirectoryLock, LedgerDirectory, LockFile};
+use candor_client::internal::{DirectoryLock, LedgerDirectory, LockFile};
 use tokio::time::{Instant, sleep};
 
 use crate::WAIT_TIMEOUT;

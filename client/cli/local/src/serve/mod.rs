@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
-use candor_client::LedgerDirectory;
+use candor_client::internal::LedgerDirectory;
 use candor_gateway::Settings;
 use candor_macros::compiled_once;
 use candor_runtime::stop_signal;
@@ -24,7 +24,6 @@ pub use self::handover::Handover;
 use self::node::Node;
 pub use self::on_demand::run_on_demand;
 use self::writing::{Mode, with_anchor};
-#[doc(hidden)]
 pub use self::{
     backup::backup_location,
     fence::choose,

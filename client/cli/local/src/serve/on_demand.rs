@@ -7,7 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use candor_client::{Client, DirectoryLock, FlushProgress, LedgerDirectory};
+use candor_client::Client;
+use candor_client::internal::{ClientExt as _, DirectoryLock, FlushProgress, LedgerDirectory};
 use candor_gateway::{Backlog, Journal, Settings};
 use candor_macros::compiled_once;
 use candor_runtime::stop_signal;

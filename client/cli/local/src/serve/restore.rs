@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use candor_admin::doctor::damage_remedy;
-use candor_client::{Client, DirectoryLock, LedgerDirectory};
+use candor_client::Client;
+use candor_client::internal::{DirectoryLock, LedgerDirectory, SourceExt as _};
 use candor_ledger::policy::Policy;
 use candor_macros::compiled_once;
 use candor_node::process;

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
 use candor_admin::init::quoted;
-use candor_client::LedgerDirectory;
+use candor_client::internal::LedgerDirectory;
 use candor_client::operator::AlarmCode;
 use candor_macros::compiled_once;
 use candor_services::anchor::{self, Destination, DirectoryBackup};

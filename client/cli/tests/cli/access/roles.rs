@@ -1,8 +1,9 @@
 //! `candor role`, and the acts that nodes refuse without a role.
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{ChangeOptions, Client};
-use candor_ledger::expiry::{ExpiryRecord, Positions, Removal, Totals};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::{ExpiryRecord, Positions, Removal, Totals};
 use candor_records::json::to_canonical;
 use candor_records::settings::{Organisation, Section, SignIn};
 use serde_json::{Value, json};

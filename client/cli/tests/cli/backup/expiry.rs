@@ -4,10 +4,11 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{ChangeOptions, Client};
 use candor_ledger::entry::{Entry, Subject};
-use candor_ledger::expiry::{Expiring, ExpiryRecord, Positions, Removal};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::{Expiring, ExpiryRecord, Positions, Removal};
 use candor_ledger::rules::roles::{Role, RoleChange};
 use candor_local::{Cluster, Setup};
 use candor_node::api::principal::Right;

@@ -6,15 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fs;
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{
     AnswerSource, ChangeOptions, Client, ComputeOptions, Error, ErrorCode, Fields,
     FingerprintFields, GetOptions, Lookup, WaitFor,
 };
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, Model, Subject};
-use candor_ledger::expiry::RETENTION_REASON;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::RETENTION_REASON;
 use candor_ledger::rules::RULES_V5;
 use candor_local::Cluster;
 use rand::rngs::Xoshiro256PlusPlus as Rng;

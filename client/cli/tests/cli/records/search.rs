@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::Path;
 
+use candor_client::internal::{ClientExt as _, Packer};
 use candor_client::{
-    ChangeOptions, Client, ClientBuilder, Config, Deduplicator, NewRecord, Packer, PrivacyPolicy,
+    ChangeOptions, Client, ClientBuilder, Config, Deduplicator, NewRecord, PrivacyPolicy,
 };
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;

@@ -3,8 +3,9 @@
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
+use candor_client::internal::ClientExt as _;
 use candor_ledger::escape::escaped;
-use candor_ledger::expiry::{Obstacle, Totals};
+use candor_ledger::internal::expiry::{Obstacle, Totals};
 use clap::Args;
 use serde_json::{Value, json};
 use tokio::task::block_in_place;

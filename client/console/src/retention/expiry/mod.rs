@@ -5,8 +5,8 @@
 //! ledger. The nodes check every record, so two runs at once can only void each other's.
 
 use anyhow::ensure;
-use candor_ledger::expiry::{Binding, Obstacle, RetentionPolicy, Revision, Totals};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::{Binding, Obstacle, RetentionPolicy, Revision, Totals};
 use candor_ledger::rules::RULES_V5;
 use candor_records::settings::{Retention, Section};
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use candor_ledger::expiry::{Declared, Expiring, Obstacle};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::{Declared, Expiring, Obstacle};
 use candor_ledger::time::Micros;
 
 use super::subjects::{Names, case_name, each_line_at, last_entries};

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use candor_client::Client;
 use candor_client::internal::{Link, Rule, Verb};
 use candor_ledger::entry::Subject;
-use candor_ledger::expiry::{
+use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::{
     Binding, DELAY_DAYS, Facts, RetentionPolicy, SUBJECTS_MAX, is_permanent,
 };
-use candor_ledger::ids::Seq;
 use candor_ledger::rules::erasure_request;
 use candor_ledger::time::Micros;
 use candor_records::settings::Retention;

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use candor_client::Client;
 use candor_ledger::entry::{Body, Subject};
-use candor_ledger::expiry::{DELAY_DAYS, ExpiryRecord, RetentionPolicy, Revision, Totals};
+use candor_ledger::internal::expiry::{
+    DELAY_DAYS, ExpiryRecord, RetentionPolicy, Revision, Totals,
+};
 use candor_ledger::time::Micros;
 
 use super::pending::{self, Pending};

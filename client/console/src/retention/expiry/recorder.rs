@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use candor_client::{ChangeOptions, Client, ErrorCode, StoredHead, ValueToErase, WaitFor};
-use candor_ledger::expiry::ExpiryRecord;
+use candor_client::internal::{ClientExt as _, ValueToErase};
+use candor_client::{ChangeOptions, Client, ErrorCode, StoredHead, WaitFor};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::ExpiryRecord;
 use candor_ledger::policy::Policy;
 use candor_runtime::now;
 

@@ -3,8 +3,9 @@
 use std::collections::{BTreeSet, HashMap};
 
 use candor_client::Client;
+use candor_client::internal::ClientExt as _;
 use candor_ledger::entry::{Entry, Subject};
-use candor_ledger::expiry::RETENTION_REASON;
+use candor_ledger::internal::expiry::RETENTION_REASON;
 use candor_ledger::rules::erasure_request::KIND;
 
 use super::subjects::History;

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use candor_client::Client;
+use candor_client::internal::ClientExt as _;
 use candor_ledger::escape::escaped;
-use candor_ledger::expiry::{DELAY_DAYS, Obstacle, RetentionPolicy};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::{DELAY_DAYS, Obstacle, RetentionPolicy};
 
 use crate::counts::pluralize;
 use crate::replica::Snapshot;

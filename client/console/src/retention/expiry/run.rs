@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use candor_client::{Client, ValueToErase};
-use candor_ledger::entry::{Body, Entry, Subject, record_problem};
-use candor_ledger::expiry::{
+use candor_client::Client;
+use candor_client::internal::{ClientExt as _, ValueToErase};
+use candor_ledger::entry::{Body, Entry, Subject};
+use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::{
     Binding, Declared, Expiring, ExpiryRecord, Facts, Positions, RETENTION_REASON, Totals,
 };
-use candor_ledger::ids::Seq;
+use candor_ledger::internal::record_problem;
 use candor_ledger::rules::{erasure_request, roles, settings};
 use candor_records::expiry::{count, is_context};
 use candor_records::schema::RecordKind;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use candor_client::internal::{Link, Verb};
 use candor_ledger::entry::{Body, Entry, Subject, tenant};
-use candor_ledger::expiry::{Facts, Positions, RETENTION_REASON};
-use candor_ledger::owned::provisional_id;
+use candor_ledger::internal::expiry::{Facts, Positions, RETENTION_REASON};
+use candor_ledger::internal::owned::provisional_id;
 use candor_ledger::time::Micros;
 use candor_records::turn::TurnId;
 

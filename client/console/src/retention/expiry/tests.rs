@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use candor_client::internal::ClientExt as _;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Metadata, Subject};
-use candor_ledger::expiry::ExpiryRecord;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::ExpiryRecord;
 use candor_ledger::rules::{Operation, Set};
 use candor_records::mandate::Rating;
 use candor_test_support::mock::TENANT;

@@ -7,6 +7,7 @@
 
 use std::fmt;
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{Caller, Client};
 use candor_ledger::rules::roles::{NOW, Role, Roles};
 

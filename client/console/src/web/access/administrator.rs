@@ -1,6 +1,7 @@
 //! Saves settings, and gives an administrator the roles for their first approval.
 
 use candor_client::Client;
+use candor_client::internal::ClientExt as _;
 use candor_ledger::rules::roles::{NOW, Role, RoleChange};
 use candor_records::settings::Section;
 

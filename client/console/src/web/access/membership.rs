@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use candor_client::internal::ClientExt as _;
 use candor_client::{Caller, Client};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::rules::roles::{NOW, Role, RoleChange, SIGN_IN_PREFIX};
@@ -203,7 +204,7 @@ impl IssuedTokens {
 
 #[cfg(test)]
 mod tests {
-    use candor_ledger::fingerprint::name_problem;
+    use candor_ledger::internal::name_problem;
 
     use super::*;
 

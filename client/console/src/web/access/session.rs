@@ -13,7 +13,7 @@ use axum::extract::{FromRequestParts, Query, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header};
 use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
-use candor_client::internal::{Followed, following};
+use candor_client::internal::{ClientExt as _, Followed, following};
 use candor_client::{Caller, Client, Config};
 use candor_ledger::digest::sha256_parts;
 use parking_lot::Mutex;
@@ -194,7 +194,7 @@ pub(in crate::web) async fn caller(client: &Client) -> Option<Caller> {
 
 /// Names a token by the start of its line in the token file.
 fn token_name(token: &str) -> String {
-    let id = hex::encode(candor_client::access::token_hash(token));
+    let id = hex::encode(candor_client::internal::token_hash(token));
     format!("token {}", id.get(..8).unwrap_or_default())
 }
 

@@ -12,6 +12,7 @@ use axum::Form;
 use axum::extract::{FromRequest, FromRequestParts as _, Request};
 use axum::http::StatusCode;
 use axum::response::Redirect;
+use candor_client::internal::ClientExt as _;
 use candor_client::{Client, ErrorCode};
 use candor_ledger::digest::sha256_parts;
 use parking_lot::Mutex;

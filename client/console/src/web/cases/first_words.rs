@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 
 use candor_client::Client;
-use candor_client::find::{Access, Wanted};
+use candor_client::internal::ClientExt as _;
+use candor_client::internal::find::{Access, Wanted};
 use candor_ledger::entry::{Entry, Subject};
 use candor_records::transcript::{Builder, Content, Speaker, excerpt, role};
 use candor_records::view::Record;

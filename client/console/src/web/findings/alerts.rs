@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
+use candor_client::internal::ClientExt as _;
 use candor_ledger::digest::sha256_parts;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;

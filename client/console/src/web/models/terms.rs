@@ -5,6 +5,7 @@
 
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::escape::escaped;
+use candor_ledger::internal::TaggedDigestExt as _;
 use candor_ledger::time::Micros;
 use candor_records::mandate::{DOCUMENT_KINDS, Mandate};
 use serde::{Deserialize, Serialize};

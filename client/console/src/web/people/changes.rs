@@ -7,8 +7,9 @@ use anyhow::{Context as _, ensure};
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Redirect;
+use candor_client::internal::ClientExt as _;
 use candor_client::{Caller, Client};
-use candor_ledger::fingerprint::name_problem;
+use candor_ledger::internal::name_problem;
 use candor_ledger::rules::roles::{NOW, Role, RoleChange, SIGN_IN_PREFIX};
 use candor_records::settings::{People, Person, Section};
 use candor_storage::file::AtomicWrite;
@@ -16,7 +17,6 @@ use candor_storage::file::AtomicWrite;
 use super::invitation::{self, Invitation};
 use super::members::{Member, members};
 use crate::settings::Change;
-use crate::web::Action;
 use crate::web::access::membership::right_for;
 use crate::web::access::session;
 use crate::web::access::submission::{Outcome, Submission};
@@ -25,7 +25,7 @@ use crate::web::page::form::{Fields, InField as _, invalid};
 use crate::web::page::frame::Frame;
 use crate::web::page::origin::secure_attribute;
 use crate::web::page::status::Status;
-use crate::web::{Console, Shared};
+use crate::web::{Action, Console, Shared};
 
 const PAGE: &str = "/people";
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_client::access::messages::TokenStatus;
+use candor_client::internal::ClientExt as _;
 use candor_client::{Caller, Client};
 use candor_ledger::rules::roles::{NOW, Role, SIGN_IN_PREFIX};
 use candor_ledger::time::Micros;

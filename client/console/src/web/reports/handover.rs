@@ -6,7 +6,7 @@ use askama::Template;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use candor_ledger::text::base64;
+use candor_ledger::internal::base64;
 use candor_ledger::verify::Outcome;
 
 use crate::reports::{Report, recipients_policy};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, ensure};
 use axum::extract::State;
 use axum::response::Redirect;
+use candor_client::internal::ClientExt as _;
 use candor_records::settings::Section;
 
 use crate::findings::record_failed_tests;

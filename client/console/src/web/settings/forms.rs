@@ -6,6 +6,7 @@ use anyhow::bail;
 use axum::extract::{Path, State};
 use axum::response::Redirect;
 use candor_client::Client;
+use candor_client::internal::ClientExt as _;
 use candor_records::settings::{
     Alerts, AlwaysLimited, Duties, Exemption, Group, MessageFormat, Organisation, SectionValue,
     Settings, SignIn, Webhook, parse,

@@ -6,7 +6,7 @@ use axum::Form;
 use axum::extract::{Query, State};
 use axum::http::Method;
 use axum::response::Redirect;
-use candor_client::internal::{PersonScope, is_person_held, person_scope};
+use candor_client::internal::{ClientExt as _, PersonScope, is_person_held, person_scope};
 use candor_client::{ChangeOptions, Client, Gap, NewRecord, Search};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::time::Micros;

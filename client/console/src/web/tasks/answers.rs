@@ -7,14 +7,15 @@ use askama::Template;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
-use candor_client::PersonIds;
-use candor_client::internal::{Answers, output_of, recipient_rows};
-use candor_client::{ChangeOptions, Client, Delivery, Moment, PastOutcome, Search};
-use candor_ledger::contents::is_export;
+use candor_client::internal::{
+    Answers, ClientExt as _, PersonIdsExt as _, output_of, recipient_rows,
+};
+use candor_client::{ChangeOptions, Client, Delivery, Moment, PastOutcome, PersonIds, Search};
 use candor_ledger::entry::{Body, Entry, Model, Subject};
 use candor_ledger::escape::escaped;
-use candor_ledger::fingerprint::{Fingerprint, name_problem};
+use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::{is_export, name_problem};
 use candor_records::file::spreadsheet;
 use candor_records::transcript::{Content, role};
 use candor_runtime::now;
@@ -24,17 +25,15 @@ use serde::Deserialize;
 use super::{count, escape_text, format_thousands, time};
 use crate::reports::table::{Cell, DISPLAYED_MAX, Table};
 use crate::sql::Tables;
-use crate::web::Action;
-use crate::web::Shared;
 use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
 use crate::web::monitoring::queries::file;
 use crate::web::page::error::{PageError, describe_error, render};
-use crate::web::page::form::Fields;
-use crate::web::page::form::invalid;
+use crate::web::page::form::{Fields, invalid};
 use crate::web::page::frame::Frame;
 use crate::web::page::status::Status;
 use crate::web::page::unit::{display_name, format_time};
+use crate::web::{Action, Shared};
 
 /// What the attempts of one lookup have in common: the caller and the request ID.
 const LOOKUP: &str = r#"concat(actor, substr(line, strpos(line, '"request_id":'), 50))"#;

@@ -4,20 +4,20 @@ use std::time::Instant;
 
 use askama::Template;
 use candor_client::Story;
-use candor_ledger::contents::packing::Dependencies;
+use candor_client::internal::StoryExt as _;
 use candor_ledger::entry::Subject;
+use candor_ledger::internal::packing::Dependencies;
 use candor_ledger::time::Micros;
 use candor_records::transcript::UNREADABLE_PREFIX;
 use candor_runtime::now;
 
 use crate::reports::table::Table;
 use crate::sql::saved;
-use crate::web::Action;
-use crate::web::Console;
 use crate::web::access::session::User;
 use crate::web::page::error::describe_error;
 use crate::web::page::frame::Frame;
 use crate::web::page::range::zoned_bound;
+use crate::web::{Action, Console};
 
 /// The default minimum age of the cases in a drill.
 const HALF_A_YEAR_MICROS: u64 = 182 * 24 * 3_600 * 1_000_000;

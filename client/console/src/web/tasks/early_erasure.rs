@@ -1,5 +1,6 @@
 //! Records the confirmation of an erasure within a minimum period as the resolution of its finding.
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{CandidateReview, Client, ErasureTarget};
 use candor_ledger::ids::Seq;
 use candor_records::findings::Action;

@@ -9,7 +9,7 @@ use askama::Template;
 use axum::Form;
 use axum::extract::{Query, State};
 use axum::response::Redirect;
-use candor_client::internal::PERSON_HOLD_PREFIX;
+use candor_client::internal::{CandidateReviewExt as _, ClientExt as _, PERSON_HOLD_PREFIX};
 use candor_client::{
     CandidateReview, Client, Erasure, ErasurePreview, ErasureStatus, ErasureTarget, Gap, Remaining,
     RemainingReason,

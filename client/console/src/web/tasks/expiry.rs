@@ -6,7 +6,8 @@ use askama::Template;
 use axum::extract::State;
 use axum::response::Redirect;
 use candor_client::Client;
-use candor_ledger::expiry::{CACHED, Obstacle, REQUESTS, UNJUDGED};
+use candor_client::internal::ClientExt as _;
+use candor_ledger::internal::expiry::{CACHED, Obstacle, REQUESTS, UNJUDGED};
 use candor_records::mandate::Rating;
 use candor_records::names;
 use candor_records::settings::Section;
@@ -20,14 +21,13 @@ use crate::retention::expiry::pending::{self, Pending};
 use crate::retention::expiry::preview::{Preview, describe_cause};
 use crate::retention::expiry::{self, result};
 use crate::settings::confirm_retention;
-use crate::web::Action;
 use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, Submission};
 use crate::web::page::error::PageError;
 use crate::web::page::form::invalid;
 use crate::web::page::status::Status;
 use crate::web::page::unit::format_time;
-use crate::web::{Console, Shared};
+use crate::web::{Action, Console, Shared};
 
 /// The number of cases, pending expiries and counts that the page lists.
 const LISTED_MAX: usize = 200;

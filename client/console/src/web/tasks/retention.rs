@@ -5,6 +5,7 @@ use std::sync::Arc;
 use askama::Template;
 use axum::extract::{Query, State};
 use axum::response::Redirect;
+use candor_client::internal::ClientExt as _;
 use candor_client::{CaseMember, Client, ErrorCode};
 use candor_records::settings::Section;
 

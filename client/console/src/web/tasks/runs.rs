@@ -8,7 +8,8 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use axum::extract::State;
 use axum::response::Redirect;
 use candor_client::Client;
-use candor_ledger::expiry::Obstacle;
+use candor_client::internal::ClientExt as _;
+use candor_ledger::internal::expiry::Obstacle;
 use candor_ledger::rules::roles::{Role, RoleChange};
 use candor_records::settings::{self, Retention, Section};
 use candor_runtime::now;
@@ -24,14 +25,13 @@ use crate::retention::schedule::{self, Run, Schedule, follows_another_run, next_
 use crate::retention::{DAY_MICROS, Rules};
 use crate::settings::Change;
 use crate::sql::{Engine, Limits};
-use crate::web::Action;
 use crate::web::access::administrator::save;
 use crate::web::access::submission::{Outcome, Submission, wait_for_replica};
 use crate::web::page::error::{PageError, describe_error};
 use crate::web::page::form::Fields;
 use crate::web::page::status::Status;
 use crate::web::page::unit::format_time;
-use crate::web::{Console, Shared};
+use crate::web::{Action, Console, Shared};
 
 /// The interval at which the schedule is compared with the clock.
 const TICK: Duration = Duration::from_secs(20);

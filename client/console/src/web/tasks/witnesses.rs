@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use candor_audit::anchors::Anchors;
 use candor_client::{Client, StoredHead, StoredTimestamp};
-use candor_ledger::anchoring::{Observations, TimestampError};
+use candor_ledger::anchoring::TimestampError;
 use candor_ledger::head::Head;
+use candor_ledger::internal::Observations;
 use candor_ledger::note::Note;
 use candor_ledger::policy::{Policy, Witness};
 use candor_ledger::time::Micros;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use anyhow::{bail, ensure};
 use candor_ledger::entry::{Body, Entry, MemberChange};
+use candor_ledger::internal::recovery::Recoveries;
 use candor_ledger::policy::Policy;
-use candor_ledger::recovery::Recoveries;
 use candor_macros::compiled_once;
 
 use super::{Branch, Branches, MAIN, last_restore, name_at, name_of};

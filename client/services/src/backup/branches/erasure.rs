@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, bail, ensure};
 use candor_ledger::entry::{Body, Entry};
-use candor_ledger::expiry::{ExpiryRecord, Stub, hashes_of};
-use candor_ledger::recovery::ACTOR;
+use candor_ledger::internal::expiry::{ExpiryRecord, Stub, hashes_of};
+use candor_ledger::internal::recovery::ACTOR;
 
 use super::{Branch, Branches, MAIN};
 use crate::backup::audit::references;

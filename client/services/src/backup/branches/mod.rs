@@ -16,8 +16,8 @@ use std::fmt;
 use anyhow::Context as _;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::escape::escaped;
+use candor_ledger::internal::recovery::{Recoveries, Recovery};
 use candor_ledger::receipt::Receipt;
-use candor_ledger::recovery::{Recoveries, Recovery};
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 use candor_client::Source;
 use candor_ledger::entry::{Body, Entry};
-use candor_ledger::recovery::is_by_recovery;
+use candor_ledger::internal::recovery::is_by_recovery;
 use candor_macros::compiled_once;
 
 use super::writer::OwnBranch;

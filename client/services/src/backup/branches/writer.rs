@@ -1,6 +1,7 @@
 //! Finds the branch that a cluster adds to.
 
 use candor_client::Source;
+use candor_client::internal::SourceExt as _;
 use candor_ledger::receipt::Receipt;
 use candor_macros::compiled_once;
 
@@ -104,7 +105,6 @@ fn origin(checkpoint: &ParsedCheckpoint) -> Option<&[u8]> {
 }
 
 /// Opens the branch of a cluster's own history.
-#[doc(hidden)]
 #[compiled_once]
 pub async fn own_branch(root: &Location, cluster: &Source) -> anyhow::Result<Location> {
     OwnBranch::find(root, cluster).await?.open(root, false)

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use anyhow::Context as _;
-use candor_ledger::expiry::ExpiredSet;
+use candor_ledger::internal::expiry::ExpiredSet;
 use candor_storage::Storage;
 
 use super::{Run, SAVE_INTERVAL};

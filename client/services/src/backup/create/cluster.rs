@@ -10,7 +10,7 @@ use candor_client::{Config, Environment, Source, TlsFiles};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
-use candor_proto::backup_state::BackupState;
+use candor_proto::internal::backup_state::BackupState;
 
 use crate::backup::Status;
 use crate::backup::checkpoints::ParsedCheckpoint;

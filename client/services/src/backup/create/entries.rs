@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use candor_ledger::expiry::{ExpiredSet, hashes_of};
+use candor_ledger::internal::expiry::{ExpiredSet, hashes_of};
 
 use super::archive::ArchivedObjects;
 use super::{FILE_BYTES, NEVER_CHECKED, Run, SAVE_INTERVAL};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 
-use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::ExpiredSet;
 
 use super::Run;
 use crate::backup::audit::{Audit, references};

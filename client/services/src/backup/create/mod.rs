@@ -18,7 +18,7 @@ use candor_client::{Config, TlsFiles};
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
-use candor_proto::backup_state::BackupState;
+use candor_proto::internal::backup_state::BackupState;
 use candor_storage::Storage;
 
 use self::cluster::{CALL_TIMEOUT, Cluster};
@@ -215,7 +215,6 @@ pub(super) async fn create_for(
 }
 
 /// Makes a cluster the one that continues its ledger. Returns the rivals that this ends.
-#[doc(hidden)]
 #[compiled_once(not_send)]
 pub async fn choose_cluster(
     settings: &Config,

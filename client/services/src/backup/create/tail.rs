@@ -3,11 +3,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use candor_client::internal::SourceExt as _;
 use candor_client::{Config, TlsFiles};
 use candor_ledger::ids::Seq;
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
-use candor_proto::backup_state::BackupState;
+use candor_proto::internal::backup_state::BackupState;
 
 use super::cluster::Cluster;
 use super::values::distinct;

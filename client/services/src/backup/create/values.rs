@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use candor_ledger::expiry::ExpiredSet;
+use candor_ledger::internal::expiry::ExpiredSet;
 
 use super::{FILE_BYTES, NEVER_CHECKED, Run};
 use crate::backup::audit;

@@ -63,7 +63,6 @@ impl<'a> Author<'a> {
 impl<'e> Record<'e> {
     /// Returns who acted: the caller whom the gateway authenticated, or else the record's writer.
     /// Anybody could write `gateway_caller`, so it counts only under the gateway's own name.
-    #[doc(hidden)]
     pub fn acting(self) -> &'e str {
         match self.get(field::GATEWAY_CALLER) {
             Some(caller) if self.entry.actor == roles::GATEWAY => caller,
@@ -81,7 +80,6 @@ pub(in crate::mandate) fn deciders(model_use: Record<'_>) -> Vec<&str> {
 
 impl Case<'_> {
     /// Returns the actors behind its decisions and model calls, also the retracted ones.
-    #[doc(hidden)]
     pub fn deciders(&self) -> Vec<&str> {
         let records = self.entries().filter_map(Record::of);
         let uses = records.filter(|record| record.is_model_use());
@@ -198,7 +196,6 @@ impl Approvals {
     }
 
     /// Like [`Self::may_resolve`], for a finding on cases with these [deciders](Case::deciders).
-    #[doc(hidden)]
     pub fn may_resolve_for(&self, actor: &str, at: Seq, deciders: &[&str]) -> bool {
         let author = Author {
             actor,
@@ -210,7 +207,6 @@ impl Approvals {
 
     /// Returns whether an evaluation is more than a statement, for cases with these
     /// [deciders](Case::deciders).
-    #[doc(hidden)]
     pub fn is_independent_evaluation(&self, evaluation: Record<'_>, deciders: &[&str]) -> bool {
         self.standing(Author::of(evaluation), Role::Evaluate, deciders) == Standing::Independent
     }

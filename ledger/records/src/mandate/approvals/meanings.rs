@@ -30,7 +30,6 @@ impl Approvals {
     }
 
     /// Returns the meanings that a model's further outcomes will have.
-    #[doc(hidden)]
     pub fn vocabulary(&self, model: &str, approvers: &[String]) -> Vec<&Meaning> {
         let actions = self
             .meanings

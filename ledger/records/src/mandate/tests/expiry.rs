@@ -1,6 +1,6 @@
 //! The counts of expiring cases, and the settings as the ledger reads them.
 
-use candor_ledger::expiry::{ExpiryRecord, Facts, RetentionPolicy, to_request};
+use candor_ledger::internal::expiry::{ExpiryRecord, Facts, RetentionPolicy, to_request};
 
 use super::*;
 use crate::expiry::{count, is_context};

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use super::table::{Full, Table};
 use crate::fast::SubjectKey;
 use crate::rules::state::{HoldFact, Holds};
-use candor_verify::entry::expiry::Positions;
 use candor_verify::fingerprint::Fingerprint;
 use candor_verify::ids::Seq;
+use candor_verify::internal::stubs::Positions;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct CompactHolds {

@@ -14,19 +14,15 @@
 use crate::format::time::Micros;
 use crate::trust::policy::TimestampAuthority;
 
-mod report;
+pub(crate) mod report;
 mod retirement;
-mod silence;
+pub(crate) mod silence;
 
 pub use crate::audit::evidence::{
     HEADS_MAX, LINKS_MAX, Link, LinkedHead, LinkedTimestamp, OutsideProofs,
 };
-#[doc(hidden)]
-pub use report::Observations;
 pub use report::{Attested, ClockGap, OutsideReport, RecordsSeen};
 pub use silence::Silence;
-#[doc(hidden)]
-pub use silence::Silences;
 
 /// The difference between the ledger's clock and an outsider's that is not held against the ledger.
 pub const CLOCK_TOLERANCE_MS: u64 = 300_000;

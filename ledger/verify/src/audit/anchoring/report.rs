@@ -98,7 +98,6 @@ pub struct OutsideReport {
 }
 
 /// Verified statements about one history, from which a report is made.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observations {
     pub(super) cosignatures: Vec<Attested>,
@@ -354,9 +353,8 @@ impl OutsideReport {
     }
 
     /// Returns the report for a verdict of tampering, in which no statement about entries holds.
-    #[doc(hidden)]
     #[must_use]
-    pub fn into_refuted(self) -> Self {
+    pub(crate) fn into_refuted(self) -> Self {
         Self {
             needed: self.needed,
             caveats: self.caveats,

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use super::Observations;
+use super::report::Observations;
 use crate::format::ids::TreeSize;
 use crate::format::time::Micros;
 use crate::trust::policy::Policy;

@@ -30,7 +30,6 @@ impl Silence {
 }
 
 /// Finds the silences among the log's own entries.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Silences {
     params: Params,

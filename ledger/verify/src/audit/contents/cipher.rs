@@ -20,6 +20,7 @@ const ASSOCIATED_DATA: &[u8] = b"candor.value.v1";
 pub struct ValueKey(Zeroizing<[u8; 64]>);
 
 impl ValueKey {
+    /// Derives the key from a secret.
     pub fn new(secret: &[u8; 32], tenant: &str) -> Self {
         Self(derive(secret, "value", tenant))
     }

@@ -31,20 +31,28 @@ const HEADER_LEN: usize = 8;
 /// Bytes that a content shares with its base.
 #[derive(Clone, Copy, Debug)]
 pub struct Run {
+    /// Their position in the content.
     pub start: usize,
+    /// Their position in the base.
     pub base_start: usize,
+    /// Their number.
     pub len: usize,
 }
 
+/// A content as it is stored: whole, or as the difference from a base.
 pub struct Piece {
     base: Option<Arc<Piece>>,
     /// The parts of the content, in order and without gaps.
     parts: Vec<Part>,
     /// The CRC-32 of the whole content, or `None` if that was stored as it is.
     checksum: Option<u32>,
+    /// The length of the whole content.
     pub size: usize,
+    /// The number of bases that it rests on.
     pub depth: usize,
+    /// The bytes that it stores itself.
     pub own_bytes: usize,
+    /// The bytes that it and its bases store.
     pub chain_bytes: usize,
 }
 
@@ -202,6 +210,7 @@ impl Piece {
     }
 }
 
+/// Returns the number of bytes in the runs.
 pub fn total_len(runs: &[Run]) -> usize {
     runs.iter().map(|run| run.len).sum()
 }

@@ -13,20 +13,18 @@
 
 mod coverage;
 mod event;
-mod expiries;
-mod file;
+pub(crate) mod expiries;
+pub(crate) mod file;
 mod leaf;
 mod listing;
 mod name;
 mod person;
 mod register;
 mod run;
-mod verdict;
+pub(crate) mod verdict;
 
 pub use coverage::{Coverage, Shown};
 pub use event::{Event, Selector, starts_rules_4};
-#[doc(hidden)]
-pub use expiries::ProvedExpiries;
 pub use file::{
     INDEX_FORMAT, INDEX_FORMAT_V2, INDEX_FORMAT_V3, IndexEntry, IndexEvidence, MATCHES_MAX,
     NAMES_MAX, NAMES_MAX_V2, is_index_evidence,
@@ -36,4 +34,4 @@ pub use name::{By, Name, is_indexed, names};
 pub use person::ExpectedPerson;
 pub use register::ProvedRegister;
 pub use run::{MalformedRun, RUN_SCHEMA, Run, RunProof, Slice, SliceError, shows_rules_4};
-pub use verdict::{ExpectedIndex, IndexReport, not_recomputed, recomputers, verify_index_evidence};
+pub use verdict::{ExpectedIndex, IndexReport, verify_index_evidence};

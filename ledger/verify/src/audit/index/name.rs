@@ -2,7 +2,8 @@
 
 use core::fmt;
 
-use crate::entry::{Body, Entry, Model, Subject, escape, reserved, tenant};
+use crate::entry::subject::escape;
+use crate::entry::{Body, Entry, Model, Subject, reserved, tenant};
 use crate::format::canonical::Object;
 use crate::format::escape::escaped;
 use crate::format::fingerprint::{Fingerprint, FingerprintFields, name_problem};

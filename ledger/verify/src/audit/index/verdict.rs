@@ -71,8 +71,7 @@ impl ExpectedIndex {
     }
 
     /// Returns whether the question leaves completeness to the operator's word.
-    #[doc(hidden)]
-    pub fn takes_operators_word(&self, policy: &Policy) -> bool {
+    pub(crate) fn takes_operators_word(&self, policy: &Policy) -> bool {
         let has_checker = policy.witnesses().iter().any(|witness| witness.is_checker);
         self.allow_unchecked && self.replayed.is_none() && !has_checker
     }
@@ -226,8 +225,7 @@ pub fn verify_index_evidence(
 
 impl IndexEvidence {
     /// Returns the dates of the tenant's entries, except for its register and its expiries.
-    #[doc(hidden)]
-    pub fn dates(&self) -> impl Iterator<Item = EntryDate> {
+    pub(crate) fn dates(&self) -> impl Iterator<Item = EntryDate> {
         self.entries
             .iter()
             .filter_map(|entry| Entry::parse(entry.line.as_bytes()).ok())
@@ -401,7 +399,6 @@ fn unmet_expectations(
 
 /// Names those who have recomputed all of these index records. A checker vouches for the records
 /// below the size of its head. Whoever got entries as stubs vouches only for later records.
-#[doc(hidden)]
 pub fn recomputers(
     records: &[Seq],
     signed: &CheckpointVerdict,
@@ -428,7 +425,6 @@ pub fn recomputers(
 }
 
 /// Says why there are no [`recomputers`].
-#[doc(hidden)]
 pub fn not_recomputed(expected: &ExpectedIndex) -> &'static str {
     if expected.unchecked.is_some() {
         "completeness is the operator's word: no checker in the policy has cosigned this index, \

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Fault, Finding, NoteReport};
-use crate::audit::anchoring::Observations;
+use crate::audit::anchoring::report::Observations;
 use crate::format::ids::TreeSize;
 use crate::trust::policy::{Policy, VerifiedHead};
 use crate::trust::signature::Algorithm;

@@ -13,9 +13,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Fault, Finding, NoteReport};
-use crate::audit::anchoring::{
-    Attested, CLOCK_TOLERANCE_MS, ClockGap, Observations, OutsideReport, RecordsSeen,
-};
+use crate::audit::anchoring::report::Observations;
+use crate::audit::anchoring::{Attested, CLOCK_TOLERANCE_MS, ClockGap, OutsideReport, RecordsSeen};
 use crate::entry::{Body, Entry, reserved};
 use crate::format::escape::escaped;
 use crate::format::ids::{Seq, TreeSize};

@@ -78,8 +78,7 @@ impl Contents {
     ///
     /// # Errors
     /// The first content that does not match its entry, or cannot be rebuilt.
-    #[doc(hidden)]
-    pub fn open<'e>(
+    pub(crate) fn open<'e>(
         records: &[DisclosedRecord],
         find_entry: impl Fn(Seq) -> Option<&'e Entry>,
     ) -> Result<Self, Box<Finding>> {
@@ -106,8 +105,7 @@ impl Contents {
     ///
     /// # Errors
     /// See [`Self::open`].
-    #[doc(hidden)]
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         entry: &Entry,
         key: &[u8; 32],
@@ -210,8 +208,7 @@ impl Contents {
     }
 
     /// Returns [`UNBOUND_CAVEAT`], if it applies.
-    #[doc(hidden)]
-    pub fn caveat(&self) -> Option<String> {
+    pub(crate) fn caveat(&self) -> Option<String> {
         let is_bound = |content: &Content| {
             content.commits_to_key
                 || BINDING_MEDIA_TYPES

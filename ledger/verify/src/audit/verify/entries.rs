@@ -183,7 +183,6 @@ fn check_entry<'a>(
 
 /// Converts a parse error into a finding. It counts as tampering unless a newer version could have
 /// written the entry.
-#[doc(hidden)]
 pub fn unreadable(seq: Seq, error: &EntryError) -> Finding {
     let (fault, code) = match error {
         EntryError::NotUnderstood { .. } => (Fault::NotUnderstood, "entry-not-understood"),

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use super::algorithms::judge_retired;
 use super::notes::{CheckedNote, escape_message};
 use super::{Fault, Finding, Judgement, NoteReport, Outcome, Verdict, clock};
+use crate::audit::anchoring::report::Observations;
 use crate::audit::anchoring::{
-    AuditOptions, LinkedHead, LinkedTimestamp, Observations, OutsideProofs, OutsideReport,
-    TimestampError,
+    AuditOptions, LinkedHead, LinkedTimestamp, OutsideProofs, OutsideReport, TimestampError,
 };
 use crate::format::ids::{Seq, TreeSize};
 use crate::format::time::Micros;

@@ -36,7 +36,6 @@ pub(super) fn check_order(entries: &[CheckedEntry<'_>], findings: &mut Vec<Findi
 }
 
 /// A check of one subject's events, in order. It stores the last event and the writes.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct LifecycleCheck {
     /// The position and ordinal of the previous event.
@@ -139,7 +138,6 @@ fn broken(code: &'static str, seq: Seq, problem: &str) -> Finding {
 }
 
 /// Returns the finding for an entry whose `prev` is not `head`, the hash of the previous line.
-#[doc(hidden)]
 pub fn chain_broken(entry: &Entry, head: ChainHash) -> Finding {
     let seq = entry.seq;
     let finding = match seq.0.checked_sub(1).map(Seq) {

@@ -22,31 +22,22 @@ use crate::format::canonical::QUOTED_CHARS_MAX;
 use crate::format::escape::escaped;
 use crate::trust::policy::Policy;
 
-#[doc(hidden)]
-pub mod algorithms;
-#[doc(hidden)]
-pub mod caveat;
+pub(crate) mod algorithms;
+pub(crate) mod caveat;
 mod checkpoint;
 mod claims;
-#[doc(hidden)]
-pub mod clock;
+pub(crate) mod clock;
 pub(crate) mod contents;
-#[doc(hidden)]
-pub mod entries;
-#[doc(hidden)]
-pub mod known_trees;
-#[doc(hidden)]
-pub mod lifecycle;
+pub(crate) mod entries;
+pub(crate) mod known_trees;
+pub(crate) mod lifecycle;
 pub(crate) mod members;
-#[doc(hidden)]
-pub mod notes;
+pub(crate) mod notes;
 mod omissions;
-mod report;
+pub(crate) mod report;
 
 pub(crate) use checkpoint::CheckpointAudit;
 pub use checkpoint::{CheckpointVerdict, verify_checkpoint};
-#[doc(hidden)]
-pub use members::ROTATED;
 pub use report::{
     ClaimReport, Fault, Finding, Judgement, NoteReport, Outcome, Report, Tests, Verdict,
 };
@@ -216,8 +207,7 @@ impl Report {
     }
 
     /// Adds a requirement that is not met, which overrides success but no worse outcome.
-    #[doc(hidden)]
-    pub fn add_unmet(&mut self, finding: Finding) {
+    pub(crate) fn add_unmet(&mut self, finding: Finding) {
         self.findings.push(finding);
         if self.outcome == Outcome::Proved {
             self.outcome = Outcome::PolicyNotMet;
@@ -291,12 +281,10 @@ pub(crate) fn mismatches<const N: usize>(
 }
 
 /// The caveat about the signature implementations that every report includes.
-#[doc(hidden)]
-pub const NOT_AUDITED: &str = caveat::Caveat::NotAudited.text();
+pub(crate) const NOT_AUDITED: &str = caveat::Caveat::NotAudited.text();
 
 /// Escapes and truncates untrusted text, and wraps it in backticks for use in a message.
-#[doc(hidden)]
-pub fn quoted(text: &str) -> String {
+pub(crate) fn quoted(text: &str) -> String {
     let cut: String = text.chars().take(QUOTED_CHARS_MAX).collect();
     let more = if cut.len() < text.len() { ".." } else { "" };
     format!("`{}{more}`", escaped(&cut))

@@ -14,12 +14,12 @@ use crate::trust::signature::Algorithm;
 pub(crate) const EARLY_MS: u64 = Params::DEFAULT.max_skew_ms + 1_000;
 
 /// A note of the evidence after checking.
-#[doc(hidden)]
 pub struct CheckedNote {
     /// The checkpoint, if it could be parsed, whether or not it was verified.
     pub checkpoint: Option<Checkpoint>,
     /// Whether the policy accepts the note.
     pub accepted: bool,
+    /// What the report says about it.
     pub report: NoteReport,
 }
 
@@ -52,7 +52,6 @@ impl CheckedNote {
 }
 
 /// Checks one note. `place` identifies it in the report and in findings.
-#[doc(hidden)]
 pub fn check_note(
     place: String,
     bytes: &[u8],
@@ -208,7 +207,6 @@ fn judgement(verdict: &PolicyVerdict) -> Judgement {
 }
 
 /// Formats a count with its noun: `1 node`, `2 nodes`, `2 outside witnesses`.
-#[doc(hidden)]
 pub fn count(number: usize, noun: &str) -> String {
     let plural = match (number, noun.ends_with('s')) {
         (1, _) => "",

@@ -42,8 +42,7 @@ impl Judgement {
 
     /// Returns the judgement that the most severe finding implies for the entries, or `None` if no
     /// finding contradicts them or prevented their check.
-    #[doc(hidden)]
-    pub fn of_most_severe(findings: &[Finding]) -> Option<Self> {
+    pub(crate) fn of_most_severe(findings: &[Finding]) -> Option<Self> {
         let most_severe = findings.iter().max_by_key(|finding| finding.fault)?;
         let verdict = match most_severe.fault {
             Fault::Tampered => Verdict::Refuted,

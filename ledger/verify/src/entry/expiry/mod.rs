@@ -1,6 +1,6 @@
 //! The formats of expiry: its four records, and the stubs that replace expired entries.
 //!
-//! This module checks only their form. `candor_ledger::expiry` decides what may expire.
+//! This module checks only their form. `candor_ledger::internal::expiry` decides what may expire.
 
 use super::{Body, Entry, RecordAdd, Subject};
 use crate::format::canonical::{Object, Value};

@@ -17,10 +17,7 @@ use core::fmt::{self, Write as _};
 use std::sync::Arc;
 
 mod parser;
-mod view;
-
-#[doc(hidden)]
-pub use view::{ObjectView, ValueView};
+pub(crate) mod view;
 
 /// Maximum nesting depth of arrays and objects: more than any of our formats needs, and low enough
 /// for a recursive parser.
@@ -34,8 +31,7 @@ pub const INT_MAX: i64 = (1 << 53) - 1;
 pub const QUOTED_CHARS_MAX: usize = 80;
 
 /// The initial capacity for the text of a record, a request or an entry.
-#[doc(hidden)]
-pub const TEXT_LEN_USUAL: usize = 1_280;
+pub(crate) const TEXT_LEN_USUAL: usize = 1_280;
 
 /// A JSON value without fractions.
 ///
@@ -117,8 +113,7 @@ impl Value {
 
     /// Converts a ledger number. Ledger numbers never exceed 2^53 - 1; a larger one produces JSON
     /// that the parser rejects.
-    #[doc(hidden)]
-    pub fn number(number: u64) -> Self {
+    pub(crate) fn number(number: u64) -> Self {
         Self::Int(i64::try_from(number).unwrap_or(i64::MAX))
     }
 
@@ -215,8 +210,7 @@ impl Object {
     ///
     /// # Errors
     /// The same as [`parse`].
-    #[doc(hidden)]
-    pub fn parse_encoded(text: &str) -> Result<Value, JsonError> {
+    pub(crate) fn parse_encoded(text: &str) -> Result<Value, JsonError> {
         let parser::Parsed { value, is_plain } = parser::parse(text.as_bytes())?;
         Ok(match value {
             Value::Object(object) if is_plain => object.with_text(text.to_owned()).into(),
@@ -226,8 +220,7 @@ impl Object {
     }
 
     /// Reads an object from its canonical form, which it keeps. Returns `None` for any other text.
-    #[doc(hidden)]
-    pub fn from_canonical(text: &str) -> Option<Self> {
+    pub(crate) fn from_canonical(text: &str) -> Option<Self> {
         match parse_canonical(text.as_bytes()) {
             Ok(Value::Object(object)) => Some(object.with_text(text.to_owned())),
             _ => None,
@@ -236,9 +229,8 @@ impl Object {
 
     /// Encodes the object now. Until it is changed, writing it only copies that text, and cloning
     /// it copies nothing.
-    #[doc(hidden)]
     #[must_use]
-    pub fn encoded(self) -> Self {
+    pub(crate) fn encoded(self) -> Self {
         let mut text = String::with_capacity(self.text_len());
         self.write(&mut text);
         self.with_text(text)
@@ -276,8 +268,7 @@ impl Object {
 
     /// Adds a member if `value` is `Some`.
     #[must_use]
-    #[doc(hidden)]
-    pub fn with(mut self, key: &str, value: Option<Value>) -> Self {
+    pub(crate) fn with(mut self, key: &str, value: Option<Value>) -> Self {
         if let Some(value) = value {
             self.insert(key.to_owned(), value);
         }
@@ -350,8 +341,7 @@ impl Object {
 
     /// Appends the canonical form, with the value that `write` appends in place of that of `key`. A
     /// large value is thus not copied into the object first.
-    #[doc(hidden)]
-    pub fn write_with(&self, key: &str, write: impl Fn(&mut String), out: &mut String) {
+    pub(crate) fn write_with(&self, key: &str, write: impl Fn(&mut String), out: &mut String) {
         self.write_members(out, |name, value, out| {
             if name == key {
                 write(out);
@@ -409,8 +399,7 @@ impl fmt::Debug for Object {
 
 /// Compares keys as in RFC 8785 section 3.2.3. This differs from UTF-8 byte order when a character
 /// above U+FFFF is compared with one from U+E000 to U+FFFF.
-#[doc(hidden)]
-pub fn utf16_order(left: &str, right: &str) -> Ordering {
+pub(crate) fn utf16_order(left: &str, right: &str) -> Ordering {
     match left.bytes().zip(right.bytes()).find(|(l, r)| l != r) {
         None => left.len().cmp(&right.len()),
         // ASCII sorts first in both encodings.

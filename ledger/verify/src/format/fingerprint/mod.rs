@@ -315,8 +315,7 @@ impl ExactFields {
     }
 
     /// Appends the preimage of the `exact` fingerprint of another prompt under these settings.
-    #[doc(hidden)]
-    pub fn append_preimage_for(&self, prompt_hash: &str, bytes: &mut Vec<u8>) {
+    pub(crate) fn append_preimage_for(&self, prompt_hash: &str, bytes: &mut Vec<u8>) {
         let fields = self.named_values().map(|(name, value)| match name {
             "prompt_hash" => (name, prompt_hash),
             _ => (name, value),
@@ -324,8 +323,7 @@ impl ExactFields {
         append_preimage(Pattern::Exact, &fields, bytes);
     }
 
-    #[doc(hidden)]
-    pub fn validate(&self) -> Result<(), FieldError> {
+    pub(crate) fn validate(&self) -> Result<(), FieldError> {
         check_name("model_name", &self.model_name)?;
         check_name("model_version", &self.model_version)?;
         check_digest("prompt_hash", &self.prompt_hash)?;
@@ -412,8 +410,7 @@ impl ResultOnlyFields {
 }
 
 impl FieldError {
-    #[doc(hidden)]
-    pub fn new(field: &'static str, problem: impl Into<String>) -> Self {
+    pub(crate) fn new(field: &'static str, problem: impl Into<String>) -> Self {
         let problem = problem.into();
         Self { field, problem }
     }
@@ -428,8 +425,7 @@ pub(crate) fn not_a_string(field: &'static str, kind: Option<&'static str>) -> F
 }
 
 /// Validates a name. An error is a phrase that completes "field `x` ...".
-#[doc(hidden)]
-pub fn name_problem(name: &str) -> Option<String> {
+pub(crate) fn name_problem(name: &str) -> Option<String> {
     if name.is_empty() {
         return Some("is empty".to_owned());
     }

@@ -6,7 +6,6 @@ use crate::format::text::{parse_base64_32, parse_decimal};
 pub(super) const COSIGNATURE_TIME_MAX: u64 = u64::MAX >> 1;
 
 /// Returns the Ed25519 message: the statement version, the time and the note text.
-#[doc(hidden)]
 pub fn cosigned_message(text: &str, time_unix_s: u64) -> String {
     format!("cosignature/v1\ntime {time_unix_s}\n{text}")
 }

@@ -16,11 +16,9 @@ use core::fmt;
 
 use crate::format::text::{base64, parse_base64};
 
-mod cosignature;
+pub(crate) mod cosignature;
 mod vkey;
 
-#[doc(hidden)]
-pub use cosignature::cosigned_message;
 pub use vkey::{KeyKind, VerifierKey, VkeyError, key_id};
 
 /// Maximum note size in bytes.

@@ -43,9 +43,8 @@ impl Policy {
     }
 
     /// Returns this policy with the key sets of one that was derived from it.
-    #[doc(hidden)]
     #[must_use]
-    pub fn with_keys_of(&self, rotated: &Self) -> Self {
+    pub(crate) fn with_keys_of(&self, rotated: &Self) -> Self {
         let mut policy = self.clone();
         policy.keysets.clone_from(&rotated.keysets);
         policy.v2.retired.clone_from(&rotated.v2.retired);

@@ -186,8 +186,7 @@ impl PublicKey {
 
     /// Verifies a signature with a context string. Candor never signs with one, but published test
     /// vectors do. Pure Ed25519 has no context and rejects a non-empty one.
-    #[doc(hidden)]
-    pub fn verify_with_context(
+    pub(crate) fn verify_with_context(
         &self,
         message: &[u8],
         context: &[u8],

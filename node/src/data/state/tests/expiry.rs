@@ -1,6 +1,6 @@
 //! Tests the replay of an expiry, and that a rewrite leaves its names in no file of the store.
 
-use candor_ledger::expiry::{
+use candor_ledger::internal::expiry::{
     Count, Declared, Expiring, ExpiryRecord, Positions, Totals, UNJUDGED, to_request,
 };
 use candor_ledger::rules::{AddRecord, Index, RULES_V5};

@@ -20,8 +20,8 @@ use std::sync::atomic::Ordering;
 
 use candor_ledger::codec::Writer;
 use candor_ledger::digest::ChainHash;
-use candor_ledger::expiry::hashes_of;
 use candor_ledger::ids::TreeSize;
+use candor_ledger::internal::expiry::hashes_of;
 use candor_ledger::tree::{Frontier, NodeHash};
 
 use crate::data::store::archived::index::{self, IndexBuilder};

@@ -13,8 +13,8 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use candor_ledger::entry::Entry;
-use candor_ledger::expiry::Stub;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::Stub;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{NodeHash, verify_consistency};
 

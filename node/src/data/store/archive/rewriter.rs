@@ -14,8 +14,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use candor_ledger::expiry::Stub;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::Stub;
 
 use crate::data::store::archived::object;
 use crate::data::store::expired::PendingFile;

@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use std::io;
 
 use candor_ledger::codec::{Malformed, Reader, Writer};
-use candor_ledger::expiry::Positions;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::Positions;
 
 use super::super::framed::{self, FrameError};
 use super::super::{StoreError, names, truncate};

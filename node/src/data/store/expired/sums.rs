@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use candor_ledger::codec::{Malformed, Reader, Writer};
 use candor_ledger::digest::sha3_256_parts;
-use candor_ledger::expiry::Stub;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::Stub;
 
 /// A running hash of stubs, by the first entry of their file and by their declaration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use candor_ledger::codec::{Malformed, Reader, Writer};
 use candor_ledger::entry::{Body, Entry};
-use candor_ledger::expiry::{ExpiredSet, ExpiryRecord, Positions, REMOVAL_KIND, Stub};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::{ExpiredSet, ExpiryRecord, Positions, REMOVAL_KIND, Stub};
 use memchr::memmem::Finder;
 
 use super::record::{read_positions, write_positions};

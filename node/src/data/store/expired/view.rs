@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use candor_ledger::entry::Entry;
-use candor_ledger::expiry::{ExpiredSet, Stub};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::{ExpiredSet, Stub};
 
 use super::record::Record;
 use super::sums::StubSums;

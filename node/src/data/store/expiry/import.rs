@@ -8,8 +8,8 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use candor_ledger::entry::Entry;
-use candor_ledger::expiry::Declared;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::Declared;
 use candor_ledger::rules::RULES_V5;
 
 use super::release::StubSummary;

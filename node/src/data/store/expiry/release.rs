@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use candor_ledger::digest::ChainHash;
-use candor_ledger::expiry::{ExpiredSet, Positions, hashes_of};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::{ExpiredSet, Positions, hashes_of};
 
 use crate::data::store::expired::{Record, StubSums, stub_of};
 use crate::data::store::files::LedgerFiles;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use candor_ledger::expiry::{Stub, leaf_of};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::{Stub, leaf_of};
 use candor_ledger::tree::NodeHash;
 
 use crate::data::store::entries::ENTRY_BYTES_MAX;

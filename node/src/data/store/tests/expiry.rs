@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use candor_ledger::entry::{Body, Entry, RulesChange, Subject};
-use candor_ledger::expiry::{ExpiredSet, Positions, Stub};
+use candor_ledger::internal::expiry::{ExpiredSet, Positions, Stub};
 use candor_ledger::rules::{RULES_V4, RULES_V5};
 use flate2::read::MultiGzDecoder;
 

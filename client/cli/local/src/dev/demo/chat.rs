@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use candor_client::internal::CONFIG_VERSION;
+use candor_client::internal::{CONFIG_VERSION, ClientExt as _};
 use candor_client::{Client, Recorded, Search};
 use candor_gateway::Settings;
 use candor_ledger::entry::{Body, Subject};

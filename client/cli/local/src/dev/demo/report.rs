@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow};
+use candor_client::internal::ClientExt as _;
 use candor_client::{AnchorOptions, Client, IndexOptions, Recorded, VerifiedCheckpoint};
 use candor_ledger::ids::Seq;
 use candor_report::{Bundle, Completeness, Scope, Span};

@@ -4,8 +4,8 @@ use std::fs;
 
 use anyhow::{Context as _, ensure};
 use candor_client::Client;
-use candor_ledger::contents::cipher::ValueKey;
 use candor_ledger::evidence::EvidenceFile;
+use candor_ledger::internal::cipher::ValueKey;
 use candor_records::transcript::role;
 
 use super::chat::{Chat, SECOND_TURN};

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use candor_client::internal::ClientExt as _;
 use candor_client::{
     ChangeOptions, Client, ClientBuilder, Fields, GetOptions, Lookup, SetItem, WaitFor,
 };

@@ -1,8 +1,9 @@
 //! Backups in buckets that keep versions, and backups that refer to the archive.
 
+use candor_client::internal::ClientExt as _;
 use candor_ledger::entry::Entry;
-use candor_ledger::expiry::Stub;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::expiry::Stub;
 use candor_node::api::principal::Right;
 use candor_records::json::to_canonical;
 use candor_records::settings::Section;

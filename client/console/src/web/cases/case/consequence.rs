@@ -4,10 +4,12 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_client::Story;
+use candor_client::internal::StoryExt as _;
 use candor_ledger::canonical::Object;
 use candor_ledger::entry::{Body, Entry, RecordAdd};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::ObjectExt as _;
 use candor_ledger::time::Micros;
 use candor_records::case::Case;
 use candor_records::findings::violations;

@@ -6,6 +6,7 @@ use askama::Template;
 use axum::extract::Query;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
+use candor_client::internal::{ClientExt as _, StoryExt as _};
 use candor_client::{Client, Story};
 use candor_ledger::ids::Seq;
 use candor_records::transcript::{Builder, Captions, is_step, role};

@@ -4,9 +4,10 @@
 
 use std::collections::BTreeSet;
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{AuditTrail, Client, Error, Story};
-use candor_ledger::contents::is_export;
 use candor_ledger::entry::{Body, Subject};
+use candor_ledger::internal::is_export;
 use parking_lot::Mutex;
 
 use crate::long_cases::LongCases;

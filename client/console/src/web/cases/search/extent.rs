@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use candor_client::find::IdQuery;
+use candor_client::internal::find::IdQuery;
 use candor_records::names;
 
 use crate::replica::Snapshot;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
 use axum::extract::State;
-use candor_client::find::{API_KEY_FIELDS, IdQuery};
+use candor_client::internal::find::{API_KEY_FIELDS, IdQuery};
 use candor_ledger::entry::{Entry, Subject};
 
 use crate::reports::table::Table;

@@ -5,7 +5,7 @@ use askama::Template;
 use axum::Form;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Redirect, Response};
-use candor_client::find::IdQuery;
+use candor_client::internal::find::IdQuery;
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::Fingerprint;

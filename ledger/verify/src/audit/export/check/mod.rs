@@ -15,7 +15,8 @@
 use std::collections::BTreeMap;
 
 use super::{Export, GENESIS_FILE, parse_hidden};
-use crate::audit::anchoring::{AuditOptions, OutsideProofs, Silences};
+use crate::audit::anchoring::silence::Silences;
+use crate::audit::anchoring::{AuditOptions, OutsideProofs};
 use crate::audit::receipt::Receipt;
 use crate::audit::verify::clock::{ClockCheck, stored_head};
 use crate::audit::verify::entries::{
@@ -289,8 +290,7 @@ impl<'p> ExportCheck<'p> {
 
     /// Returns whether the lines look as if they were read during a removal. Call this after the last.
     /// An exporter then reads them again, since some verifiers would take that for tampering.
-    #[doc(hidden)]
-    pub fn has_met_removal(&self) -> bool {
+    pub(crate) fn has_met_removal(&self) -> bool {
         self.shows_expired || self.unaccounted_stub().is_some()
     }
 

@@ -2,7 +2,7 @@
 
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-use crate::header;
+use super::{BACKED_UP, BACKUP_CONTINUOUS, SECOND_WRITER};
 
 /// The longest text that is read from a header, in bytes.
 const TEXT_LEN_MAX: usize = 1_024;
@@ -14,34 +14,31 @@ pub struct BackupState {
     pub entries: Option<u64>,
     /// Whether it copies new entries within seconds.
     pub is_continuous: bool,
-    /// See [`header::SECOND_WRITER`].
+    /// See [`SECOND_WRITER`].
     pub second_writer: Option<String>,
 }
 
 impl BackupState {
     /// Reads the headers. One that is invalid counts as absent.
     pub fn read(headers: &MetadataMap) -> Self {
-        let entries = headers.get(header::BACKED_UP);
+        let entries = headers.get(BACKED_UP);
         Self {
             entries: entries.and_then(|value| value.to_str().ok()?.parse().ok()),
-            is_continuous: headers.contains_key(header::BACKUP_CONTINUOUS),
-            second_writer: read_text(headers, header::SECOND_WRITER),
+            is_continuous: headers.contains_key(BACKUP_CONTINUOUS),
+            second_writer: read_text(headers, SECOND_WRITER),
         }
     }
 
     /// Adds the headers.
     pub fn write(&self, headers: &mut MetadataMap) {
         if let Some(entries) = self.entries {
-            headers.insert(header::BACKED_UP, entries.into());
+            headers.insert(BACKED_UP, entries.into());
         }
         if self.is_continuous {
-            headers.insert(header::BACKUP_CONTINUOUS, MetadataValue::from_static("1"));
+            headers.insert(BACKUP_CONTINUOUS, MetadataValue::from_static("1"));
         }
         if let Some(text) = &self.second_writer {
-            headers.insert_bin(
-                header::SECOND_WRITER,
-                MetadataValue::from_bytes(text.as_bytes()),
-            );
+            headers.insert_bin(SECOND_WRITER, MetadataValue::from_bytes(text.as_bytes()));
         }
     }
 

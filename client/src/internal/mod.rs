@@ -1,16 +1,25 @@
 //! What only Candor's own programs need. Unstable.
 
+mod client_ext;
+mod extensions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
-use candor_macros::compiled_once;
-use candor_proto::backup_state::BackupState;
+use candor_macros::{compiled_once, forward_to};
+use candor_proto::internal::backup_state::BackupState;
 use candor_records::names;
 
+pub use self::client_ext::ClientExt;
+pub use self::extensions::*;
 pub use crate::cache::answers::{Answers, recipient_rows};
+pub use crate::cache::compute::{Begun, Computation};
+pub use crate::cache::export::{outputs_in_cache, unproved_outputs};
+pub use crate::cache::flight::{Flight, Flights};
+pub use crate::cache::models::{GATEWAY_REASON, generation};
 pub use crate::cache::outputs::{output_in, output_of};
 pub use crate::cache::words::words_ids;
 use crate::client::Client;
@@ -23,14 +32,31 @@ pub use crate::config::versions::{
 pub use crate::erase::reach::wait_for_backup;
 use crate::erase::request_targets;
 pub use crate::erase::undecided::{UndecidedErasure, undecided_erasures};
+pub use crate::erase::values::ValueToErase;
 use crate::error::Error;
+pub use crate::error::list_cases;
+pub use crate::export::ExportedContents;
 pub use crate::hold::blocked::{BlockedErasure, blocked_erasures};
 pub use crate::hold::held_person::PREFIX as PERSON_HOLD_PREFIX;
 pub use crate::hold::standing::origin as origin_of_hold;
+pub use crate::import::{ExportSurvey, Repetition, UnmatchedOutcomes};
+pub use crate::index::{IndexProofs, wire as index_wire};
 pub use crate::join::{Joining, join_parsed, move_to_cases, typed_id_key};
+pub use crate::local::directory::{DirectoryLock, LedgerDirectory, LockFile};
 use crate::notices::Notices;
+pub use crate::operator::removals::RemovalProgress;
+pub use crate::record::barrier::Retries;
 pub use crate::record::deduplicate::remove_number;
+pub use crate::record::flush::FlushProgress;
+pub use crate::record::order::BatchSequence;
+pub use crate::record::packed::packer::Packer;
+pub use crate::record::packed::reader::{ContentReader, StoredContent};
 use crate::record::person::Gap;
+pub use crate::record::repeats::Precedent;
+pub use crate::record::stored_form::StoredForm;
+pub use crate::record::turn::LinkSecret;
+pub use crate::request::parsed::{GivenRecord, ParsedRecord};
+pub use crate::request::{confirm, forms};
 use crate::response::trail::AuditTrail;
 use crate::scope::candidate::Candidate;
 use crate::scope::id::CaseSet;
@@ -41,7 +67,19 @@ use crate::scope::start::Start;
 use crate::scope::walk::Walk;
 use crate::scope::{Scope, inventory_of};
 use crate::source::Source;
+pub use crate::transport::call::LastFailure;
 pub use crate::transport::followed::Followed;
+
+#[forward_to(crate::access)]
+pub fn token_hash(token: &str) -> [u8; 32];
+
+pub mod find {
+    pub use crate::find::*;
+}
+
+pub mod owner {
+    pub use crate::owner::*;
+}
 
 /// The cases of an export or a report.
 pub struct ExportedCases {

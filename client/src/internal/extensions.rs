@@ -1,0 +1,178 @@
+//! The methods of other documented types that only Candor's own crates need. Each is described where it is
+//! defined.
+
+use bytes::Bytes;
+use candor_ledger::codec::{Malformed, Reader, Writer};
+use candor_ledger::entry::Entry;
+use candor_ledger::evidence::EvidenceFile;
+use candor_ledger::fingerprint::{FieldError, Fingerprint};
+use candor_ledger::ids::Seq;
+use candor_ledger::internal::clock::EntryDate;
+use candor_ledger::internal::expiry::Stub;
+use candor_ledger::receipt::Receipt;
+use candor_ledger::time::Micros;
+use candor_macros::forward_to;
+use candor_records::privacy::PrivacyPolicy;
+use candor_records::transcript::Transcript;
+
+use crate::Recorded;
+use crate::import::returns::{ExportSurvey, Repetition};
+use crate::record::order::BatchSequence;
+use crate::record::stored_form::StoredForm;
+use crate::request::parsed::ParsedRecord;
+use crate::transport::call::LastFailure;
+use crate::{
+    AnchorOptions, Candidate, CandidateReview, CaseSet, Deduplicator, Delivery, ErasureGuard,
+    ErasureTarget, Error, Fields, Follower, ImportCheck, ImportedFile, NewRecord, PageError,
+    Parameters, PersonIds, PreparedRecords, RangeReader, RowChange, RowConflict, SetItem, Source,
+    Story, Unproven,
+};
+
+#[forward_to(AnchorOptions)]
+pub trait AnchorOptionsExt {
+    #[must_use]
+    fn for_dates(self, dates: impl IntoIterator<Item = EntryDate>) -> Self;
+    fn set_on_warning(&mut self, report: fn(&str));
+    fn set_embedded(&mut self, is_embedded: bool);
+}
+
+#[forward_to(CandidateReview)]
+pub trait CandidateReviewExt {
+    fn parse(include: &[String], exclude: &[String]) -> Result<Self, FieldError>;
+    fn includes(&self, candidate: &Candidate) -> Option<bool>;
+}
+
+#[forward_to(CaseSet)]
+pub trait CaseSetExt {
+    fn ensure_single(&self) -> Result<(), Error>;
+}
+
+#[forward_to(Deduplicator)]
+pub trait DeduplicatorExt {
+    async fn find_parsed(&mut self, records: &[ParsedRecord]) -> Result<Vec<bool>, Error>;
+}
+
+#[forward_to(Delivery)]
+pub trait DeliveryExt {
+    fn to_row(&self) -> [String; 12];
+    fn to_json(&self) -> serde_json::Value;
+}
+
+#[forward_to(ErasureGuard)]
+pub trait ErasureGuardExt {
+    fn has_request_since(&self, time: Micros) -> bool;
+    async fn settle_covered(&mut self) -> Result<(), Error>;
+}
+
+#[forward_to(ErasureTarget<'_>)]
+pub trait ErasureTargetExt {
+    fn check_privacy(self, reason: &str, approver: &str) -> Result<(), FieldError>;
+}
+
+#[forward_to(Error)]
+pub trait ErrorExt {
+    fn evidence_problem(&self) -> Option<&Unproven>;
+    fn last_failure(&self) -> Option<LastFailure<'_>>;
+}
+
+#[forward_to(Follower)]
+pub trait FollowerExt {
+    fn keep_fresh(&self) -> bool;
+}
+
+#[forward_to(ImportCheck)]
+pub trait ImportCheckExt {
+    fn has_kind(&self, record: &NewRecord) -> bool;
+    fn conflict_in_form(
+        &self,
+        record: &NewRecord,
+        form: &StoredForm,
+        file: ImportedFile,
+    ) -> Option<RowConflict>;
+    fn change_in_form(
+        &self,
+        record: &NewRecord,
+        form: &StoredForm,
+        file: ImportedFile,
+    ) -> Option<RowChange>;
+    fn accept_in_form(&mut self, record: &NewRecord, form: &StoredForm, file: ImportedFile);
+    fn survey(
+        &self,
+        survey: &mut ExportSurvey,
+        record: &NewRecord,
+        file: ImportedFile,
+        is_new: bool,
+    );
+    fn repetition(
+        &self,
+        survey: &ExportSurvey,
+        record: &NewRecord,
+        file: ImportedFile,
+    ) -> Repetition;
+    fn has_new_value(
+        &self,
+        survey: &ExportSurvey,
+        record: &NewRecord,
+        form: &StoredForm,
+        file: ImportedFile,
+    ) -> bool;
+}
+
+#[forward_to(NewRecord)]
+pub trait NewRecordExt {
+    fn explain_missing(&self, violations: &mut [candor_records::Violation]);
+    fn write<'w>(&self, writer: &'w mut Writer) -> &'w mut Writer;
+    fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed>;
+    #[must_use]
+    fn as_released(&self) -> Self;
+    #[must_use]
+    fn with_policy(&self, policy: &PrivacyPolicy) -> Self;
+}
+
+#[forward_to(Parameters)]
+pub trait ParametersExt {
+    fn retain(&mut self, is_kept: impl Fn(&str) -> bool);
+}
+
+#[forward_to(PersonIds)]
+pub trait PersonIdsExt {
+    fn describe(&self) -> String;
+}
+
+#[forward_to(PreparedRecords)]
+pub trait PreparedRecordsExt {
+    fn append_to(&mut self, sequence: &mut BatchSequence);
+}
+
+#[forward_to(RangeReader<'_>)]
+pub trait RangeReaderExt {
+    fn stub(&self, seq: Seq) -> Option<&Stub>;
+}
+
+#[forward_to(SetItem)]
+pub trait SetItemExt {
+    #[must_use]
+    fn with_refresh(self, is_refresh: bool) -> Self;
+    fn unless_revoked(self, fields: &impl Fields) -> Result<Self, FieldError>;
+    #[must_use]
+    fn unless_any_revoked(self, guarding_results: Vec<Fingerprint>) -> Self;
+}
+
+#[forward_to(Source)]
+pub trait SourceExt {
+    async fn existing_note(&self) -> Result<Bytes, Error>;
+    async fn changes(&self) -> Result<Vec<Receipt>, Error>;
+}
+
+#[forward_to(Story)]
+pub trait StoryExt {
+    fn page_with_transcript(
+        &self,
+        evidence: &EvidenceFile,
+        transcript: &Transcript,
+    ) -> Result<String, PageError>;
+    fn model_events(&self) -> impl Iterator<Item = &Recorded>;
+    fn entries(&self) -> Vec<&Entry>;
+    fn transcript(&self) -> Transcript;
+    fn text_with(&self, transcript: &Transcript, shows_raw: bool) -> String;
+}
