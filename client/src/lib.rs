@@ -97,6 +97,7 @@ pub mod internal;
 #[cfg(feature = "page")]
 mod issue;
 mod join;
+mod legacy;
 mod local;
 mod notices;
 pub mod operator;

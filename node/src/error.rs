@@ -122,7 +122,7 @@ pub enum SubmitError {
 }
 
 /// Formats "node 2 is unreachable" for any number of nodes.
-pub fn describe_unreachable(nodes: &[u64]) -> String {
+pub(crate) fn describe_unreachable(nodes: &[u64]) -> String {
     match nodes {
         [] => "too few members are reachable".to_owned(),
         [node] => format!("node {node} is unreachable"),

@@ -137,7 +137,7 @@ impl Metrics {
     }
 
     /// Copies totals that are counted elsewhere.
-    pub fn set_totals(&self, syncs: u64, sources_refused: u64) {
+    pub(crate) fn set_totals(&self, syncs: u64, sources_refused: u64) {
         self.syncs.inner().store(syncs, Ordering::Relaxed);
         let refused = self.sources_refused.inner();
         refused.store(sources_refused, Ordering::Relaxed);

@@ -211,7 +211,7 @@ pub fn run(config_file: &Path, exit_with_stdin: bool) -> Result<(), ProcessError
 }
 
 /// Runs a node until `stop` resolves, in a process that handles its own signals and logging.
-pub async fn run_until(
+pub(crate) async fn run_until(
     settings: Settings,
     stop: impl Future<Output = ()> + Send,
 ) -> Result<(), ProcessError> {

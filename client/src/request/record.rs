@@ -11,7 +11,7 @@ use candor_ledger::rules::{Index, model_name, names};
 use candor_records::intake::{self, Intake};
 use candor_records::json::{Exact, ExactMembers, parse_fields};
 pub(crate) use candor_records::packing::KEY_ROLE;
-use candor_records::privacy::{ERASABLE_FIELDS_ROLE, PrivacyPolicy, intake_policy};
+use candor_records::privacy::{ERASABLE_FIELDS_ROLE, PrivacyPolicy};
 use candor_records::schema::RecordFields;
 use candor_records::{MappedRecord, schema_of};
 use serde::de::IgnoredAny;
@@ -186,23 +186,6 @@ impl NewRecord {
         self
     }
 
-    /// Returns the record as release 0.2.0 built it from the same call, to recognise a repeat.
-    #[must_use]
-    pub(crate) fn as_released(&self) -> Self {
-        let mut intake = self.resume_intake();
-        let mut record = self.without_originals();
-        intake.resume_erasable(record.take_erasable_fields());
-
-        let (permanent, erasable) = intake.into_released(&intake_policy());
-        record.record = permanent;
-        if erasable != Object::new() {
-            // That release had the erasable fields before the caller's own contents.
-            record = record.with_erasable_fields(Some(erasable.to_text()));
-            record.contents.rotate_right(1);
-        }
-        record
-    }
-
     /// Moves fields between the entry and the erasable content, as a client's policy demands.
     #[must_use]
     pub(crate) fn with_policy(&self, policy: &PrivacyPolicy) -> Self {
@@ -227,7 +210,7 @@ impl NewRecord {
         self.with_erasable_fields(intake.erasable())
     }
 
-    pub(super) fn resume_intake(&self) -> Intake<'_> {
+    pub(crate) fn resume_intake(&self) -> Intake<'_> {
         let originals = self.originals.as_deref().and_then(Exact::parse_members);
         Intake::resume(
             &self.kind,
@@ -237,7 +220,7 @@ impl NewRecord {
         )
     }
 
-    pub(super) fn without_originals(&self) -> Self {
+    pub(crate) fn without_originals(&self) -> Self {
         Self {
             originals: None,
             ..self.clone()
@@ -271,7 +254,7 @@ impl NewRecord {
         }
     }
 
-    fn take_erasable_fields(&mut self) -> ExactMembers {
+    pub(crate) fn take_erasable_fields(&mut self) -> ExactMembers {
         let fields = self.erasable_fields();
         if fields.is_some() {
             self.remove_erasable_fields();
@@ -279,7 +262,7 @@ impl NewRecord {
         fields.unwrap_or_default()
     }
 
-    fn with_erasable_fields(self, text: Option<String>) -> Self {
+    pub(crate) fn with_erasable_fields(self, text: Option<String>) -> Self {
         let Some(text) = text else { return self };
         let role = match self.erasable_fields_position() {
             Some(_) => "fields",

@@ -62,7 +62,7 @@ impl<'e> Case<'e> {
     }
 
     /// Decides which trials took effect by another revision's rules.
-    pub fn set_without_effect(&mut self, records: BTreeSet<Seq>) {
+    pub(crate) fn set_without_effect(&mut self, records: BTreeSet<Seq>) {
         self.without_effect = records.into();
     }
 

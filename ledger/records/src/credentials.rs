@@ -13,7 +13,7 @@ use candor_ledger::internal::ContentsExt as _;
 use memchr::{memchr3, memmem};
 
 /// Takes the place of a credential.
-pub const PLACEHOLDER: &str = "[credential removed]";
+pub(crate) const PLACEHOLDER: &str = "[credential removed]";
 
 /// The members that lead to a credential, apart from lists. `*` is any member, and `$` the top.
 /// Names compare without case and underscores, since several APIs accept both spellings.
@@ -121,7 +121,8 @@ pub fn mask_from(bytes: &[u8], least: Certainty) -> Cow<'_, [u8]> {
     Cow::Owned(masked)
 }
 
-pub fn are_in(bytes: &[u8]) -> bool {
+#[cfg(test)]
+pub(crate) fn are_in(bytes: &[u8]) -> bool {
     are_in_from(bytes, Certainty::Certain)
 }
 

@@ -205,7 +205,7 @@ pub(crate) fn lookup(name: &str) -> Option<&'static Match> {
 }
 
 /// Returns the field of which a name is an unambiguous alias, or else the name.
-pub fn field_of(name: &str) -> &str {
+pub(crate) fn field_of(name: &str) -> &str {
     let found = lookup(name).filter(|found| !found.is_loose);
     found.map_or(name, |found| found.field)
 }

@@ -15,12 +15,13 @@ use crate::fields::{self, FieldType, field_of};
 use crate::json::{self, Exact, ExactMembers};
 use crate::mapping::convert;
 use crate::mapping::convert::{Converted, is_missing};
+use crate::privacy::intake_policy;
 use crate::privacy::{AGENT_FIELD, Fields, PrivacyPolicy, Storage, is_identifier};
-use crate::privacy::{intake_policy, without_digest_copies};
 use crate::schema::{ModelEvent, RecordKind, field};
 use crate::warnings::{NO_ZONE, Warning, about_erasable};
 use crate::{MappedRecord, apply_aliases, names, persons, typed};
 
+mod legacy;
 mod notes;
 mod read;
 
@@ -198,48 +199,6 @@ impl<'r> Intake<'r> {
                 && (fields::type_of(kind, name).is_none() || fields::is_added(kind, name))
         };
         (!given.fits_entry() && may_move()) || self.reading(name, given).is_some()
-    }
-
-    /// Returns the permanent fields that 0.2.0 stored, unless it read every value as we do.
-    pub fn released_fields(&self, policy: &PrivacyPolicy) -> Option<Object> {
-        let mut given = self.given.iter();
-        let has_reading = given.any(|(name, given)| self.reading(name, given).is_some());
-        if !has_reading && !self.has_agent_with_spaces() && self.further_persons().is_empty() {
-            return None;
-        }
-
-        let (permanent, _) = self.clone().into_released(policy);
-        Some(permanent)
-    }
-
-    /// Returns the permanent and the erasable fields as 0.2.0 divided them. It did not read a text
-    /// in a typed field, and made it erasable if it had a space.
-    pub fn into_released(mut self, policy: &PrivacyPolicy) -> (Object, Object) {
-        for (name, given) in &self.given {
-            if self.reading(name, given).is_some() {
-                self.fields.permanent.remove(self.reader.target(name));
-                self.fields.permanent.insert(name.clone(), given.to_value());
-            }
-        }
-
-        if self.has_agent_with_spaces() {
-            let agent = self.fields.permanent.remove_entry(AGENT_FIELD);
-            self.fields.erasable.extend(agent);
-        }
-
-        let further: Vec<_> = self.further_persons().into_values().flatten().collect();
-        if !further.is_empty() {
-            let mut earlier = self.persons();
-            earlier.retain(|person| !further.contains(person));
-            let person = persons::to_value(earlier).map(|value| (persons::FIELD.to_owned(), value));
-            self.fields.permanent.extend(person);
-        }
-
-        for note in NOTES {
-            self.fields.permanent.remove(note);
-        }
-        self.apply(&without_digest_copies(policy));
-        (self.permanent(), json::to_canonical(&self.fields.erasable))
     }
 
     fn persons(&self) -> Vec<String> {

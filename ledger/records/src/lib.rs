@@ -22,7 +22,8 @@ pub mod intake;
 pub mod inventory;
 pub mod json;
 pub mod label;
-pub mod legacy;
+pub mod layout;
+mod legacy;
 mod lifecycle;
 pub mod lineage;
 mod list;
@@ -69,6 +70,8 @@ pub use candor_schemas::{check, check_text, compile_schemas};
 pub use fields::{
     column_field, is_known_kind, is_subject_column, is_time_column, unknown_kind_warning,
 };
+#[cfg(feature = "files")]
+pub use legacy::imported_fields as legacy_fields;
 pub use lifecycle::check_model_event;
 pub use mapping::{
     Alternatives, Ambiguity, Columns, FrameMapper, FrameRow, MappedRecord, MappedRow, Mapper,

@@ -7,7 +7,7 @@ use crate::schema::ModelEvent::{
 use crate::view::Revision;
 
 /// The event that adds a document to a model version. It is no step of the lifecycle.
-pub const DOCUMENT_EVENT: &str = DocumentAdded.name();
+pub(crate) const DOCUMENT_EVENT: &str = DocumentAdded.name();
 
 /// Each event, with the events that may precede it. Evaluations are not listed, because a model may
 /// be evaluated at any time.

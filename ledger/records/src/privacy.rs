@@ -23,7 +23,7 @@ use crate::{digests, turn};
 
 mod added;
 
-pub use added::{is_added_field, is_added_to_any_kind};
+pub use added::is_added_to_any_kind;
 
 /// The role of the content that holds the IDs of a call's persons, as a JSON array.
 pub const PERSON_IDS_ROLE: &str = "person_ids";
@@ -218,7 +218,7 @@ impl PrivacyPolicy {
     }
 
     /// Whether any custom field is listed as permanent.
-    pub fn lists_fields(&self) -> bool {
+    pub(crate) fn lists_fields(&self) -> bool {
         !self.listed.is_empty()
     }
 

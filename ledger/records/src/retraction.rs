@@ -92,7 +92,7 @@ impl<'e> Retraction<'e> {
 }
 
 /// Returns whether an entry is a retraction.
-pub fn is_retraction(entry: &Entry) -> bool {
+pub(crate) fn is_retraction(entry: &Entry) -> bool {
     Retraction::of(entry).is_some()
 }
 

@@ -33,7 +33,7 @@ pub struct Review<'e> {
 impl<'e> Review<'e> {
     /// Returns the review that a decision or model call states of itself. A `reviewer` alone states
     /// none, because that person may only have been assigned.
-    pub fn stated_in(record: Record<'e>) -> Option<Self> {
+    pub(crate) fn stated_in(record: Record<'e>) -> Option<Self> {
         let is_override = record.get(field::OVERRIDE);
         let after = record.get(field::HUMAN_DECISION);
         let is_reviewed = record.get(field::REVIEWED) == Some(true)

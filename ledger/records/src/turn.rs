@@ -158,7 +158,7 @@ impl fmt::Display for TurnId {
 }
 
 /// Whether a field holds a turn's lookup key or marks, which mean nothing to a reader.
-pub fn is_link_field(kind: &str, name: &str, value: &Value) -> bool {
+pub(crate) fn is_link_field(kind: &str, name: &str, value: &Value) -> bool {
     let keys = [
         field::CALL_ID.name(),
         field::CANDOR_TYPED_ID.name(),

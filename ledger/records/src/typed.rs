@@ -5,7 +5,7 @@
 use candor_ledger::entry::tenant::{KEY_FIELD, PERSONS_FIELD};
 use serde_json::{Map, Value};
 
-pub use crate::fields::field_of;
+pub(crate) use crate::fields::field_of;
 use crate::json::{Exact, ExactMembers};
 use crate::shape::{self, Shape, Text};
 use crate::{json, list, names, number, persons};

@@ -17,7 +17,7 @@ pub(crate) const LATE_HOURS: u32 = 24;
 /// The time that a record may take to reach the ledger, and still meet a deadline.
 pub const SHIPPING_ALLOWANCE: Duration = Duration::from_mins(5);
 
-/// A revision of the judging rules and of the wording of timelines. Earlier ones stay, because a
+/// A revision of the judging rules. Earlier ones stay, because a
 /// report is verified by the revision that it was made with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]

@@ -102,7 +102,7 @@ pub(crate) fn about_erasable(name: &str, field_type: &FieldType) -> String {
 
 /// Returns the field whose name or alias is one typo from `name`, unless `name` means something
 /// itself. Case and punctuation do not count.
-pub fn intended_field(kind: &str, name: &str) -> Option<&'static str> {
+pub(crate) fn intended_field(kind: &str, name: &str) -> Option<&'static str> {
     let folded = fold_name(name);
     // Only a decision has this field. On a review, the reviewer's result would be lost.
     if kind == "review" && folded == fold_name("human_decision") {

@@ -10,9 +10,9 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{Excerpt, LEAF_LEN, Leaf, RunProof, Slice};
 use candor_ledger::internal::{base64, parse_base64};
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
+use candor_records::layout::Layout;
 use candor_records::names;
 use candor_records::transcript::{Block, Transcript};
-use candor_records::view::Revision;
 use serde::{Deserialize, Serialize};
 
 use crate::figures::Figures;
@@ -99,7 +99,7 @@ impl Bundle {
 
     /// Returns the words by which the page names the party that runs the ledger.
     pub(crate) fn operator(&self) -> String {
-        if self.revision() < Revision::V6 {
+        if self.layout() < Layout::V6 {
             return "the issuer".to_owned();
         }
         self.organisation()
@@ -403,17 +403,8 @@ impl Bundle {
         serde_json::from_str(data).map_err(|error| format!("invalid report data: {error}"))
     }
 
-    /// Returns the revision of the rules and the wording; for an unknown layout, the current one.
-    pub(crate) fn revision(&self) -> Revision {
-        match self.layout {
-            1 => Revision::V1,
-            2 => Revision::V2,
-            3 => Revision::V3,
-            4 => Revision::V4,
-            5 => Revision::V5,
-            6 => Revision::V6,
-            _ => Revision::V7,
-        }
+    pub(crate) fn layout(&self) -> Layout {
+        Layout::numbered(self.layout)
     }
 
     /// Returns whether the proof of completeness consists of excerpts.
@@ -430,21 +421,21 @@ impl Bundle {
     /// Returns whether it has a part that its layout would neither show nor check.
     pub(crate) fn has_foreign_part(&self) -> bool {
         let may_have_case_file =
-            self.revision() >= Revision::V4 && self.scope.is_period() && self.has_excerpts();
+            self.layout() >= Layout::V4 && self.scope.is_period() && self.has_excerpts();
         if self.has_case_file() && !may_have_case_file {
             return true;
         }
-        if self.issued.is_some() && self.revision() < Revision::V5 {
+        if self.issued.is_some() && self.layout() < Layout::V5 {
             return true;
         }
-        if self.revision() >= Revision::V4 {
+        if self.layout() >= Layout::V4 {
             return !self.unverified.transcripts.is_empty();
         }
 
         let needs_layout_4 = !self.contents.is_empty()
             || !self.unverified.turns.is_empty()
             || !self.former_approvers.is_empty();
-        needs_layout_4 || (self.revision() < Revision::V3 && self.needs_layout_3())
+        needs_layout_4 || (self.layout() < Layout::V3 && self.needs_layout_3())
     }
 
     /// Returns whether it lists its cases by the index. A report on some of a person's cases need
@@ -479,7 +470,7 @@ impl Bundle {
 
     /// Returns a stored name as the page shows it.
     pub(crate) fn display_name(&self, stored: &str) -> String {
-        if self.revision() < Revision::V3 {
+        if self.layout() < Layout::V3 {
             return stored.to_owned();
         }
         names::display(stored).into_owned()

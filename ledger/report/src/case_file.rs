@@ -162,7 +162,7 @@ impl CaseTally {
 
         let entries = Entries::from_bundle(&bundle)?;
         bundle.spans = Vec::new();
-        let selection = judge_cases(Selection::new(&bundle, &entries)?, bundle.revision());
+        let selection = judge_cases(Selection::new(&bundle, &entries)?, bundle.layout());
         for seq in completeness::required_by_scope(&selection)? {
             entries.require(seq)?;
         }

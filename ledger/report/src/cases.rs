@@ -14,12 +14,14 @@ use candor_ledger::verify::{Fault, Finding};
 use candor_records::case::Case as FoldedCase;
 use candor_records::findings::Step;
 use candor_records::label::Label;
+use candor_records::layout::Layout;
 use candor_records::mandate::{self, Approvals, Judgement, Rating, ReviewState};
 use candor_records::model_identity::ModelIdentity;
 use candor_records::retraction::is_imported;
 use candor_records::review::Review;
 use candor_records::schema::{ModelEvent, RecordKind, field};
-use candor_records::view::{Record, Revision, value_text};
+use candor_records::view::Revision;
+use candor_records::view::{Record, value_text};
 
 use crate::bundle::{Bundle, Topic};
 use crate::contents::CaseContents;
@@ -50,8 +52,7 @@ pub(crate) struct Case<'b> {
     pub(crate) entries: Vec<&'b Entry>,
     /// The meaning of the entries, which every reader shares.
     pub(crate) folded: FoldedCase<'b>,
-    /// The revision of the report's layout.
-    pub(crate) revision: Revision,
+    pub(crate) layout: Layout,
     /// The model that the report is about, from layout 4 on.
     model: Option<&'b str>,
     /// The time zone of the report's dates.
@@ -129,9 +130,9 @@ impl ModelName {
     }
 
     /// Like [`Self::spellings`], with a list for each model that had a share in the answer.
-    pub(crate) fn by_model(record: Record<'_>, revision: Revision) -> Vec<Vec<Self>> {
-        let models = record.model_under(revision).into_iter();
-        let models = models.chain(record.further_models(revision));
+    pub(crate) fn by_model(record: Record<'_>, layout: Layout) -> Vec<Vec<Self>> {
+        let models = record.model_under(layout.judge()).into_iter();
+        let models = models.chain(record.further_models(layout.judge()));
         let names = |model: ModelIdentity<'_>| {
             let spellings = model.spellings().into_iter();
             let owned = spellings.map(|(name, version)| (name.to_owned(), version.map(Into::into)));
@@ -158,7 +159,7 @@ impl ModelName {
 impl<'b> Selection<'b> {
     /// Sorts the entries into cases, without judging them.
     pub(crate) fn new(bundle: &'b Bundle, entries: &'b Entries) -> Result<Self, Failure> {
-        let is_layout_1 = bundle.revision() == Revision::V1;
+        let is_layout_1 = bundle.layout() == Layout::V1;
         if is_layout_1 && (bundle.scope.is_narrowed() || bundle.events_after.is_some()) {
             return Err(unreadable("layout 1 has no such scope or proof"));
         }
@@ -184,7 +185,7 @@ impl<'b> Selection<'b> {
         };
         let expiries = selection.own_entries();
         let expiries = expiries.filter(|entry| selection.is_about_expiry(entry));
-        selection.expired = Expired::under(bundle.revision(), &bundle.scope, expiries);
+        selection.expired = Expired::under(bundle.layout(), &bundle.scope, expiries);
 
         let mut cases: BTreeMap<&str, Case<'_>> = BTreeMap::new();
         for entry in selection.own_entries() {
@@ -210,16 +211,16 @@ impl<'b> Selection<'b> {
             }
         }
 
-        let model = if bundle.revision() >= Revision::V4 {
+        let model = if bundle.layout() >= Layout::V4 {
             bundle.scope.model.as_deref()
         } else {
             None
         };
-        let approvals = selection.approvals(bundle.revision());
+        let approvals = selection.approvals(bundle.layout());
         let cases = cases.into_iter().map(|(id, case)| Case {
             id,
             folded: FoldedCase::new(case.entries.iter().copied()).under(&approvals),
-            revision: bundle.revision(),
+            layout: bundle.layout(),
             model,
             zone: bundle.zone(),
             ..case
@@ -276,12 +277,12 @@ impl<'b> Selection<'b> {
     /// Returns whether the first page opens with one case's result and transcript.
     pub(crate) fn leads_with_its_case(&self) -> bool {
         let scope = &self.bundle.scope;
-        self.bundle.revision() >= Revision::V6 && scope.case.is_some() && scope.person.is_none()
+        self.bundle.layout() >= Layout::V6 && scope.case.is_some() && scope.person.is_none()
     }
 
     /// Returns the number of cases that are shown in detail. A person has a right to all of theirs.
     pub(crate) fn detailed_max(&self) -> usize {
-        if self.bundle.scope.person.is_some() && self.bundle.revision() >= Revision::V3 {
+        if self.bundle.scope.person.is_some() && self.bundle.layout() >= Layout::V3 {
             return self.cases.len();
         }
         DETAILED_MAX
@@ -306,8 +307,8 @@ impl<'b> Selection<'b> {
         })
     }
 
-    pub(crate) fn approvals(&self, revision: Revision) -> Approvals {
-        let mut approvals = Approvals::under(revision);
+    pub(crate) fn approvals(&self, layout: Layout) -> Approvals {
+        let mut approvals = Approvals::under(layout.judge());
         approvals.prefer_roles();
         let former = self.bundle.former_approvers.iter();
         let former = former.map(|(until, actors)| (Seq(*until), approver_list(actors.as_ref())));
@@ -336,7 +337,7 @@ impl<'b> Selection<'b> {
     pub(crate) fn real_cases(&self) -> impl Iterator<Item = &Case<'b>> + Clone {
         // Before layout 6, a trial has no effective records to count.
         self.unretracted_cases()
-            .filter(|case| case.revision < Revision::V6 || !case.folded.is_trial())
+            .filter(|case| case.layout < Layout::V6 || !case.folded.is_trial())
     }
 
     /// Returns the tenant's entries that the report accounts for.
@@ -351,15 +352,15 @@ impl<'b> Selection<'b> {
 
     /// The tenant's register is no case, and any report may carry it.
     fn is_register(&self, entry: &Entry) -> bool {
-        self.bundle.revision() != Revision::V1 && tenant::is_register(entry)
+        self.bundle.layout() != Layout::V1 && tenant::is_register(entry)
     }
 
     fn is_about_expiry(&self, entry: &Entry) -> bool {
-        self.bundle.revision() >= Revision::V3 && is_about_expiry(entry)
+        self.bundle.layout() >= Layout::V3 && is_about_expiry(entry)
     }
 
     fn is_about_roles(&self, entry: &Entry) -> bool {
-        self.bundle.revision() >= Revision::V3 && roles::is_subject(&entry.subject)
+        self.bundle.layout() >= Layout::V3 && roles::is_subject(&entry.subject)
     }
 
     /// Returns the actors whose approvals count, by the producer's list or by their role.
@@ -509,7 +510,7 @@ impl<'b> Selection<'b> {
     /// Applies the rule of the console's `cases.sql`.
     fn is_in_scope(&self, case: &Case<'_>) -> bool {
         let scope = &self.bundle.scope;
-        let is_layout_1 = self.bundle.revision() == Revision::V1;
+        let is_layout_1 = self.bundle.layout() == Layout::V1;
         if !is_layout_1 && (scope.is_period() || scope.is_narrowed()) {
             return case.entries.iter().any(|entry| self.selects(entry))
                 && self.matches_id_and_person(case);
@@ -591,7 +592,7 @@ impl<'b> Case<'b> {
 
     /// Returns the newest decision, or else the first record.
     pub(crate) fn main_record(&self) -> Option<Record<'b>> {
-        let newest = if self.revision < Revision::V3 {
+        let newest = if self.layout < Layout::V3 {
             self.decisions().max_by_key(|record| record.occurred())
         } else if self.is_retracted {
             // The retraction itself names no model, and has another date.
@@ -606,7 +607,7 @@ impl<'b> Case<'b> {
     /// Returns the reviews that the page shows. Before layout 3, each needed a record of its own.
     pub(crate) fn shown_reviews(&self) -> Vec<Review<'b>> {
         let mut reviews = self.folded.reviews();
-        if self.revision < Revision::V3 {
+        if self.layout < Layout::V3 {
             reviews.retain(|review| !review.is_stated());
             reviews.sort_by_key(|review| review.record.entry.seq);
             for review in &mut reviews {
@@ -618,7 +619,7 @@ impl<'b> Case<'b> {
 
     /// Returns the result that a list shows. Before layout 3, that was the model's alone.
     pub(crate) fn shown_result(&self) -> Option<String> {
-        if self.revision >= Revision::V3 {
+        if self.layout >= Layout::V3 {
             return self.folded.ending();
         }
         let prediction = self.main_record()?.get(field::PREDICTION.raw())?;
@@ -629,7 +630,7 @@ impl<'b> Case<'b> {
     pub(crate) fn governed(&self) -> Option<Rating> {
         match &self.judgement {
             Some(judgement) => Some(judgement.rating()),
-            None if self.is_retracted && self.revision >= Revision::V4 => None,
+            None if self.is_retracted && self.layout >= Layout::V4 => None,
             None if self.folded.is_trial() => None,
             None if self.has_withheld_approval => Some(Rating::NotEvidenced),
             None => None,
@@ -642,9 +643,7 @@ impl<'b> Case<'b> {
             .records()
             .filter(|record| Event::of(record.entry).is_some())
             .peekable();
-        self.revision >= Revision::V4
-            && events.peek().is_some()
-            && events.all(Record::is_unanswered)
+        self.layout >= Layout::V4 && events.peek().is_some() && events.all(Record::is_unanswered)
     }
 
     fn newest_first_key(&self) -> Reverse<(Option<Micros>, Option<Seq>)> {
@@ -654,7 +653,7 @@ impl<'b> Case<'b> {
 
     pub(crate) fn models(&self) -> impl Iterator<Item = ModelName> {
         self.records()
-            .flat_map(|record| ModelName::spellings(record, self.revision))
+            .flat_map(|record| ModelName::spellings(record, self.layout.judge()))
     }
 
     /// Returns its models without their versions, if it has an outcome that needs a meaning.
@@ -662,7 +661,7 @@ impl<'b> Case<'b> {
         let is_act = |record: Record<'_>| {
             record.is_a(RecordKind::Outcome) && record.has(field::OUTCOME_ACTION)
         };
-        if self.revision < Revision::V6 || !self.records().any(is_act) {
+        if self.layout < Layout::V6 || !self.records().any(is_act) {
             return Vec::new();
         }
         self.models().map(ModelName::without_version).collect()

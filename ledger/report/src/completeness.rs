@@ -16,7 +16,7 @@ use candor_ledger::index::{By, Group, LEAF_LEN, Leaf, Name, Selector, starts_rul
 use candor_ledger::internal::ProvedExpiries;
 use candor_ledger::rules::roles;
 use candor_ledger::verify::Finding;
-use candor_records::view::Revision;
+use candor_records::layout::Layout;
 
 use crate::bundle::{Completeness, RunSlices};
 use crate::cases::Selection;
@@ -117,7 +117,7 @@ pub(crate) fn required_by_scope(selection: &Selection<'_>) -> Result<BTreeSet<Se
         decision_entries.extend(seqs);
     }
 
-    if bundle.revision() >= Revision::V3 {
+    if bundle.layout() >= Layout::V3 {
         required.append(&mut listed_under(&Name::decision(roles::DECISION)));
     }
 
@@ -194,7 +194,7 @@ fn required_by_excerpts(
 /// Counts the events of a report's period. Returns `None` for another scope or an older layout.
 pub(crate) fn totals(selection: &Selection<'_>) -> Option<EventTotals> {
     let bundle = selection.bundle;
-    if bundle.revision() < Revision::V3 || !bundle.scope.is_period() {
+    if bundle.layout() < Layout::V3 || !bundle.scope.is_period() {
         return None;
     }
 

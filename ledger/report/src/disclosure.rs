@@ -7,7 +7,8 @@ use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::ContentsExt as _;
 use candor_ledger::verify::Finding;
-use candor_records::view::{Record, Revision};
+use candor_records::layout::Layout;
+use candor_records::view::Record;
 
 use crate::Failure;
 use crate::bundle::Bundle;
@@ -20,7 +21,7 @@ impl<'b> Selection<'b> {
     /// Returns a bundle's cases as its page shows them: judged, and with their contents. Only those
     /// that are shown in detail have any, and judging decides which these are.
     pub(crate) fn for_page(bundle: &'b Bundle, entries: &'b Entries) -> Result<Self, Failure> {
-        judge_cases(Self::new(bundle, entries)?, bundle.revision()).with_contents()
+        judge_cases(Self::new(bundle, entries)?, bundle.layout()).with_contents()
     }
 
     fn with_contents(mut self) -> Result<Self, Failure> {
@@ -67,7 +68,7 @@ impl<'b> Selection<'b> {
                 .first()
                 .and_then(|entry| stated.remove(&entry.subject));
             case.contents = CaseContents::new(&case.entries, &proved, own.unwrap_or_default());
-            if bundle.revision() == Revision::V3
+            if bundle.layout() == Layout::V3
                 && let Some(transcript) = bundle.unverified.transcripts.get(case.id)
             {
                 case.contents.set_stated_transcript(transcript);
@@ -89,7 +90,7 @@ impl<'b> Selection<'b> {
     /// it has nothing to withhold.
     pub(crate) fn find_stripped_contents(&self) -> Option<Finding> {
         let counts = self.content_counts();
-        if self.bundle.revision() < Revision::V4 || !counts.has_texts() {
+        if self.bundle.layout() < Layout::V4 || !counts.has_texts() {
             return None;
         }
 

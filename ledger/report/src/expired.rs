@@ -12,9 +12,9 @@ use candor_ledger::internal::expiry::{
     self, CACHED, Count, ExpiryRecord, REQUESTS, Totals, VIOLATION,
 };
 use candor_ledger::time::Micros;
+use candor_records::layout::Layout;
 use candor_records::mandate::Rating;
 use candor_records::settings::{Section, Settings};
-use candor_records::view::Revision;
 use serde_json::{Value, json};
 
 use crate::scope::Scope;
@@ -67,11 +67,11 @@ impl Expired {
     /// Sums up a tenant's declarations and removals, which ascend. It needs the newest removal, and
     /// all from [`Expired::declared_since`] on. Returns `None` if nothing has expired.
     pub fn of<'e>(scope: &Scope, entries: impl IntoIterator<Item = &'e Entry>) -> Option<Self> {
-        Self::under(Revision::default(), scope, entries)
+        Self::under(Layout::default(), scope, entries)
     }
 
     pub(crate) fn under<'e>(
-        revision: Revision,
+        layout: Layout,
         scope: &Scope,
         entries: impl IntoIterator<Item = &'e Entry>,
     ) -> Option<Self> {
@@ -98,7 +98,7 @@ impl Expired {
                         expired.add(&count, scope, &period);
                     }
                 }
-                None if revision >= Revision::V4 && Self::separates_models(entry) => {
+                None if layout >= Layout::V4 && Self::separates_models(entry) => {
                     separated_since.get_or_insert(entry.seq);
                 }
                 _ => {}

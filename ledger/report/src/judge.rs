@@ -2,18 +2,18 @@
 
 use candor_ledger::entry::Subject;
 use candor_records::findings::{Cause, Step};
+use candor_records::layout::Layout;
 use candor_records::mandate::{
     Question, Rating, judge_under, rests_on_retraction, retracted_violations_under,
 };
-use candor_records::view::Revision;
 
 use crate::cases::{Case, ModelName, Selection, approver_list};
 use crate::completeness;
 use crate::figures::Figures;
 
 /// Judges every case, with the same function as the console and `candor-audit mandates`.
-pub(crate) fn judge_cases(mut selection: Selection<'_>, revision: Revision) -> Selection<'_> {
-    let approvals = selection.approvals(revision);
+pub(crate) fn judge_cases(mut selection: Selection<'_>, layout: Layout) -> Selection<'_> {
+    let approvals = selection.approvals(layout);
 
     let approvers = approver_list(selection.bundle.approvers.as_ref());
 
@@ -40,7 +40,7 @@ pub(crate) fn judge_cases(mut selection: Selection<'_>, revision: Revision) -> S
 
         let entries = &case.entries;
         let as_of = selection.as_of;
-        let mut judgement = judge_under(revision, entries, &approvals, &approvers, as_of);
+        let mut judgement = judge_under(layout.judge(), entries, &approvals, &approvers, as_of);
 
         // The other answers could rest on the records that are left out.
         if withheld.cases.contains(case.id) {
@@ -58,17 +58,17 @@ pub(crate) fn judge_cases(mut selection: Selection<'_>, revision: Revision) -> S
         }
         if !case.retracted.is_empty() && !has_withheld_approval {
             case.retracted_violations =
-                retracted_violations_under(revision, entries, &approvals, &approvers, as_of);
+                retracted_violations_under(layout.judge(), entries, &approvals, &approvers, as_of);
             case.rests_on_retraction =
-                rests_on_retraction(revision, entries, &approvals, &approvers);
-        } else if revision >= Revision::V4 {
+                rests_on_retraction(layout.judge(), entries, &approvals, &approvers);
+        } else if layout >= Layout::V4 {
             // Without the approval, nothing shows that the retracted records were in order.
             case.rests_on_retraction = case.is_retracted;
         }
 
         let mut steps: Vec<_> = entries.iter().filter_map(|entry| Step::of(entry)).collect();
         let model_event = |seq| selection.entries.by_seq.get(&seq);
-        if revision >= Revision::V3
+        if layout >= Layout::V3
             && let Some(judgement) = &case.judgement
             && let Some(cause) = Cause::of(&case.folded, judgement, model_event)
         {
@@ -88,7 +88,7 @@ pub(crate) fn judge_cases(mut selection: Selection<'_>, revision: Revision) -> S
         }
     }
 
-    if selection.bundle.revision() != Revision::V1 && selection.bundle.scope.is_period() {
+    if selection.bundle.layout() != Layout::V1 && selection.bundle.scope.is_period() {
         // Only the first cases are shown in detail.
         let is_exception = |case: &Case<'_>| {
             case.governed() == Some(Rating::No) || !case.retracted_violations.is_empty()

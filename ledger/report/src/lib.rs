@@ -53,7 +53,7 @@ pub use expired::{Expired, expired_json};
 pub use issued::not_issued;
 pub use issuer::{Issuer, LocalZone};
 pub use outline::Outline;
-pub use page::{TRANSCRIPT_STYLE, TimelinePage, TranscriptView, case_html, has_reasons};
+pub use page::{TRANSCRIPT_STYLE, TimelinePage, TranscriptView, has_reasons};
 pub use page::{evidence_file_name, timeline_html};
 pub use scope::bare_id;
 pub use scope::{Expected, Scope};

@@ -36,7 +36,7 @@ impl Bundle {
     /// The first proof that does not hold.
     pub fn outline(&self) -> Result<Outline, Box<Finding>> {
         let entries = Entries::from_bundle(self)?;
-        let selection = judge_cases(Selection::new(self, &entries)?, self.revision());
+        let selection = judge_cases(Selection::new(self, &entries)?, self.layout());
         let mut lacking = completeness::required(&selection)?;
         lacking.retain(|seq| !entries.by_seq.contains_key(seq));
 

@@ -29,9 +29,9 @@ mod words;
 const WHAT_TO_DO: &str = "\
 Reports that were sent out must verify for good, so a released layout cannot change. For new \
 wording, markup or judging rules:
-1. If the latest layout is released, add a `Revision`, raise `LATEST_LAYOUT`, and map the one to the
-   other in `Bundle::revision`.
-2. Make the change depend on the revision, so that earlier ones give the same bytes as before.
+1. If the latest layout is released, add a `Layout` and raise `LATEST_LAYOUT`. Only if a verdict can
+   differ, add a `Revision` too. `Layout::judge` maps the one to the other.
+2. Make the change depend on them, so that earlier ones give the same bytes as before.
 3. Store the latest layout's reports by running this test with UPDATE_EXPECT=1. Never edit those of a
    released layout.
 4. If any verdict can differ, change `FORMAT` in the console's `replica/derived.rs`.";

@@ -21,11 +21,11 @@ use candor_ledger::verify::{
     CheckpointVerdict, Fault, Finding, Judgement, Outcome, Report, Tests, Verdict,
     verify_checkpoint,
 };
+use candor_records::layout::Layout;
 use candor_records::lineage::is_turn;
 use candor_records::mandate::{Answer, Question, Rating};
 use candor_records::review::Review;
 use candor_records::timeline::seconds;
-use candor_records::view::Revision;
 
 use crate::bundle::{Bundle, Completeness, LATEST_LAYOUT};
 use crate::case_file::{self, CaseTally};
@@ -220,7 +220,7 @@ pub fn verify_with_cases(
         rating: None,
         events: None,
         expired: None,
-        is_uncounted: bundle.scope.is_period() && bundle.revision() < Revision::V3,
+        is_uncounted: bundle.scope.is_period() && bundle.layout() < Layout::V3,
         outdated: None,
         endings: Vec::new(),
         omitted_override: None,
@@ -291,7 +291,7 @@ fn check_receipt(
 fn unproved_list(bundle: &Bundle, policy: &Policy, expected: &Expected) -> Option<&'static str> {
     let is_accepted = expected.index.takes_operators_word(policy)
         && !expected.require_complete
-        && bundle.revision() >= Revision::V4
+        && bundle.layout() >= Layout::V4
         && bundle.has_best_proof();
     is_accepted.then_some(match bundle.completeness {
         Completeness::Index { .. } => caveats::OPERATORS_LIST,
@@ -357,10 +357,10 @@ impl Verification {
     ) {
         // The page of an older layout has that layout's answers, so judge again by today's rules.
         let mut rejudged = None;
-        if selection.bundle.revision() != Revision::default()
+        if selection.bundle.layout() != Layout::default()
             && let Ok(unjudged) = Selection::new(selection.bundle, selection.entries)
         {
-            let mut current = judge_cases(unjudged, Revision::default());
+            let mut current = judge_cases(unjudged, Layout::default());
 
             // Violations come first, so other answers give another order. Restore the page's.
             let positions: BTreeMap<_, usize> = selection
@@ -664,8 +664,8 @@ fn outdated_warning(original: &Selection<'_>, current: &Selection<'_>) -> Option
         return None;
     }
 
-    let difference = match original.bundle.revision() {
-        Revision::V1 => ", which believed stated times",
+    let difference = match original.bundle.layout() {
+        Layout::V1 => ", which believed stated times",
         _ => "",
     };
     let cases = page::count(changed, "case");
@@ -686,7 +686,7 @@ fn omitted_override_warning(selection: &Selection<'_>) -> Option<String> {
 }
 
 fn endings(current: &Selection<'_>) -> Vec<Ending> {
-    let approvals = current.approvals(Revision::default());
+    let approvals = current.approvals(Layout::default());
     let ending = |case: &Case<'_>| {
         let approvals = case.review_state.is_some().then_some(&approvals);
         Ending::new(&case.entries, approvals)

@@ -178,7 +178,7 @@ impl Bucket {
     }
 
     /// Returns the objects below the prefix as a store of their own.
-    pub fn into_store(self) -> PrefixStore<AmazonS3> {
+    pub(crate) fn into_store(self) -> PrefixStore<AmazonS3> {
         PrefixStore::new(self.store, self.prefix)
     }
 

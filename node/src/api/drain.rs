@@ -23,20 +23,20 @@ const PREFACE_LEN: usize = 24;
 
 /// Closes the connections of one listener shortly after the node starts draining.
 #[derive(Clone)]
-pub struct ConnectionCloser {
+pub(crate) struct ConnectionCloser {
     stopping: watch::Receiver<bool>,
     close: CancellationToken,
 }
 
 impl ConnectionCloser {
     /// Creates a closer that does nothing until `stopping` is true.
-    pub fn new(stopping: watch::Receiver<bool>) -> Self {
+    pub(crate) fn new(stopping: watch::Receiver<bool>) -> Self {
         let close = CancellationToken::new();
         Self { stopping, close }
     }
 
     /// Wraps a connection so that this closer can close it.
-    pub fn wrap<S>(&self, stream: S) -> Closable<S> {
+    pub(crate) fn wrap<S>(&self, stream: S) -> Closable<S> {
         let closed = Box::pin(self.close.clone().cancelled_owned());
         Closable {
             stream,
@@ -46,7 +46,7 @@ impl ConnectionCloser {
     }
 
     /// Runs a server, and closes its wrapped connections once the grace period is over.
-    pub async fn run<T>(&self, served: impl Future<Output = T>) -> T {
+    pub(crate) async fn run<T>(&self, served: impl Future<Output = T>) -> T {
         let close_later = async {
             wait_for_stop(self.stopping.clone()).await;
             tokio::time::sleep(GRACE_PERIOD).await;

@@ -18,7 +18,7 @@ use crate::env::Env;
 use crate::error::ApiError;
 
 /// The adapter that serves peer requests from [`Api`].
-pub struct PeerRequestHandler<E: Env>(pub Arc<Api<E>>);
+pub(crate) struct PeerRequestHandler<E: Env>(pub Arc<Api<E>>);
 
 impl<E: Env> PeerHandler for PeerRequestHandler<E> {
     async fn raft(&self, kind: RaftCall, from: u64, body: Bytes) -> Result<Bytes, Status> {

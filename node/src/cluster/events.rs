@@ -18,7 +18,7 @@ pub const KIND: &str = "cluster_event";
 /// Their schema, in `ledger/schemas`.
 pub const SCHEMA: &str = "candor.cluster_event/1";
 /// The event that revokes a token on all nodes.
-pub const TOKEN_REVOKED: &str = "token_revoked";
+pub(crate) const TOKEN_REVOKED: &str = "token_revoked";
 /// The event that a restored node records.
 pub(crate) const RESTORE: &str = "restore";
 
@@ -48,7 +48,7 @@ impl Event {
     }
 
     /// Converts the event into the operation that records it.
-    pub fn into_operation(self) -> Operation {
+    pub(crate) fn into_operation(self) -> Operation {
         Operation::AddRecord(Box::new(AddRecord {
             subject: self.subject,
             kind: KIND.to_owned(),

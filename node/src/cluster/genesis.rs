@@ -19,7 +19,7 @@ const PATH: &str = "genesis.json";
 
 /// A stored genesis body and its digest, which peers compare in the handshake.
 #[derive(Clone, Debug)]
-pub struct StoredGenesis {
+pub(crate) struct StoredGenesis {
     /// The exact body that the first leader proposes.
     pub body: Arc<Genesis>,
     /// SHA3-256 of the stored bytes.
@@ -65,7 +65,7 @@ impl StoredGenesis {
     ///
     /// # Errors
     /// If the file cannot be parsed and the ledger has no entry yet.
-    pub fn load<E: Env>(
+    pub(crate) fn load<E: Env>(
         env: &E,
         recorded: Option<&Genesis>,
     ) -> Result<Option<Self>, GenesisRefused> {
@@ -93,7 +93,7 @@ impl StoredGenesis {
 
     /// Validates a proposed body against this node and stores it durably. Repeating the call with
     /// the same bytes succeeds. Different bytes are always rejected.
-    pub fn prepare<E: Env>(
+    pub(crate) fn prepare<E: Env>(
         env: &E,
         bytes: &[u8],
         node: NodeId,

@@ -8,7 +8,7 @@
 
 mod seen;
 
-pub use seen::SeenBoots;
+pub(crate) use seen::SeenBoots;
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use super::redundant_copy::{self, RedundantCopy};
 use crate::env::{Disk, Env};
 
 /// Maximum number of its own boot IDs that a node keeps: those that peers saw last, and the newest.
-pub const BOOT_IDS_MAX: usize = 64;
+pub(crate) const BOOT_IDS_MAX: usize = 64;
 /// The only identity format so far.
 pub const FORMAT: u32 = 1;
 /// The number of random bytes in an incarnation or boot ID.
@@ -165,7 +165,7 @@ impl Identity {
     }
 
     /// Returns the boot ID of the current start.
-    pub fn boot_id(&self) -> &str {
+    pub(crate) fn boot_id(&self) -> &str {
         self.boot_ids.last().map_or("", String::as_str)
     }
 
@@ -202,7 +202,7 @@ impl Identity {
 /// A node's durable record of each peer's identity and acknowledged log position.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(deny_unknown_fields)]
-pub struct KnownPeers {
+pub(crate) struct KnownPeers {
     peers: BTreeMap<u64, KnownPeer>,
     /// This node's current boot ID, which is stored in the redundant copy.
     #[serde(skip)]
@@ -253,7 +253,7 @@ impl KnownPeers {
     /// # Errors
     /// If the file is damaged and has no intact copy. Without it, this node would trust a peer that
     /// has lost acknowledged entries.
-    pub fn load<E: Env>(env: &E, identity: &Identity) -> Result<Self, IdentityError> {
+    pub(crate) fn load<E: Env>(env: &E, identity: &Identity) -> Result<Self, IdentityError> {
         let file = read_json::<Self, _>(env.disk(), PEERS_PATH);
         let copy = redundant_copy::read(env.disk(), PEERS_PATH)
             .and_then(|copy| Some((parse_copy::<Self>(&copy)?, copy.boot_id)));
@@ -274,7 +274,7 @@ impl KnownPeers {
     }
 
     /// Checks a peer's identity and records its current boot ID. The caller must save the record.
-    pub fn admit(
+    pub(crate) fn admit(
         &mut self,
         node: u64,
         incarnation: &str,
@@ -312,14 +312,14 @@ impl KnownPeers {
     }
 
     /// Records that a peer's log is durable up to `mark`.
-    pub fn acknowledged(&mut self, node: u64, mark: LogMark) {
+    pub(crate) fn acknowledged(&mut self, node: u64, mark: LogMark) {
         if let Some(known) = self.peers.get_mut(&node) {
             known.acknowledged = known.acknowledged.max(mark);
         }
     }
 
     /// Stores the record durably.
-    pub fn save<E: Env>(&self, env: &E) -> Result<(), IdentityError> {
+    pub(crate) fn save<E: Env>(&self, env: &E) -> Result<(), IdentityError> {
         write_json(env.disk(), PEERS_PATH, &self.boot_id, self)
     }
 }

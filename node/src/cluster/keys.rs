@@ -22,7 +22,7 @@ use crate::env::{Disk, Env, MODE_SECRET};
 pub const LOG_KEY_PATH: &str = "keys/log.key";
 /// The path of the cosigner key. The node generates it once it has the log keys, whose origin is
 /// part of its name.
-pub const COSIGNER_KEY_PATH: &str = "keys/cosigner.key";
+pub(crate) const COSIGNER_KEY_PATH: &str = "keys/cosigner.key";
 
 /// A node's signing keys. Without the log keys, a node can replicate and vote, but cannot accept a
 /// genesis.
@@ -127,7 +127,7 @@ impl Keys {
     ///
     /// # Errors
     /// [`KeysError`]
-    pub fn load_with<E: Env>(
+    pub(crate) fn load_with<E: Env>(
         env: &E,
         node: NodeId,
         in_memory: Option<&KeysInMemory>,

@@ -121,7 +121,7 @@ impl<E: Env> Cluster<E> {
 
     /// Returns the path of a key that does not match the ledger, which would keep this node from
     /// sealing. Returns `None` if there is no ledger yet or its state cannot be read.
-    pub fn mismatched_key(&self) -> Option<&'static str> {
+    pub(crate) fn mismatched_key(&self) -> Option<&'static str> {
         let log = rules::log(&*self.ledger.state.read()).ok()??;
         if !self.own.key_store().can_seal(&self.ledger.reader, &log) {
             return Some(LOG_KEY_PATH);
@@ -136,11 +136,6 @@ impl<E: Env> Cluster<E> {
             return Some(COSIGNER_KEY_PATH);
         }
         None
-    }
-
-    /// Checks whether this node's keys match the ledger.
-    pub fn has_ledger_keys(&self) -> bool {
-        self.mismatched_key().is_none()
     }
 
     /// Returns the size of an unaccepted wall clock step in milliseconds, if there is one.
@@ -187,7 +182,7 @@ impl<E: Env> Cluster<E> {
     }
 
     /// Returns the stored genesis body in its hashed form, or empty bytes if there is none.
-    pub fn genesis_bytes(&self) -> Bytes {
+    pub(crate) fn genesis_bytes(&self) -> Bytes {
         let genesis = self.own.genesis.borrow();
         genesis.as_ref().map_or_else(Bytes::new, |body| {
             Value::Object(body.to_object()).to_bytes().into()
@@ -242,7 +237,7 @@ impl<E: Env> Cluster<E> {
     ///
     /// # Errors
     /// `MEMBERSHIP_REFUSED` if the node is not a member.
-    pub async fn relocate(&self, member: NewMember) -> Result<(), ApiError> {
+    pub(crate) async fn relocate(&self, member: NewMember) -> Result<(), ApiError> {
         self.require_leader()?;
         let id = member.node.0;
         if !self.consensus.status().peers.contains_key(&id) {
@@ -427,7 +422,7 @@ impl<E: Env> Cluster<E> {
     ///
     /// # Errors
     /// `NOT_LEADER`; `NOT_SEALED` when the last group is not sealed before the deadline.
-    pub async fn settle_all(
+    pub(crate) async fn settle_all(
         &self,
         deadline: Instant,
     ) -> Result<Vec<(u64, Result<Settled, String>)>, ApiError> {
@@ -570,7 +565,7 @@ impl<E: Env> Cluster<E> {
     }
 
     /// Passes the current membership's addresses to the peer client.
-    pub fn refresh_peer_addresses(&self) {
+    pub(crate) fn refresh_peer_addresses(&self) {
         let peer_addresses = self
             .addresses()
             .into_iter()
@@ -587,7 +582,7 @@ impl<E: Env> Cluster<E> {
 
     /// Waits until a node other than `previous` leads, and returns its ID and term. Returns `None`
     /// if consensus stops first.
-    pub async fn wait_for_other_leader(&self, previous: u64) -> Option<(u64, u64)> {
+    pub(crate) async fn wait_for_other_leader(&self, previous: u64) -> Option<(u64, u64)> {
         let mut leadership = self.consensus.leadership();
         loop {
             let current = match *leadership.borrow_and_update() {
@@ -645,7 +640,7 @@ impl<E: Env> Cluster<E> {
 
     /// # Errors
     /// `NOT_LEADER` or `NO_LEADER` if this node is not the leader.
-    pub fn require_leader(&self) -> Result<(), ApiError> {
+    pub(crate) fn require_leader(&self) -> Result<(), ApiError> {
         let status = self.consensus.status();
         match status.leader {
             Some(leader) if leader == self.own.node.0 => Ok(()),
@@ -669,7 +664,7 @@ impl<E: Env> Cluster<E> {
     ///
     /// # Errors
     /// `NOT_LEADER` if the read should go to the leader.
-    pub async fn require_up_to_date(&self) -> Result<(), ApiError> {
+    pub(crate) async fn require_up_to_date(&self) -> Result<(), ApiError> {
         match self.require_ready_leader().await {
             Err(error) if error.code == ErrorCode::NotLeader => Err(error),
             _ => Ok(()),

@@ -76,13 +76,13 @@ pub struct ApplyStatus {
 
 impl ApplyStatus {
     /// Returns the sealed size that is still waiting for its checkpoint. There is at most one.
-    pub fn waiting_seal(&self) -> Option<TreeSize> {
+    pub(crate) fn waiting_seal(&self) -> Option<TreeSize> {
         let size = self.last_seal?.size_including()?;
         (size > self.sealed).then_some(size)
     }
 
     /// Returns whether any entry follows the last seal.
-    pub fn unsealed_entries(&self) -> bool {
+    pub(crate) fn unsealed_entries(&self) -> bool {
         let closed = self
             .last_seal
             .and_then(Seq::size_including)

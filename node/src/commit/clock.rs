@@ -77,7 +77,7 @@ impl ClockView {
     }
 
     /// Returns whether the wall clock reading `wall` may timestamp a command.
-    pub fn may_stamp(&self, now: Instant, wall: Micros) -> bool {
+    pub(crate) fn may_stamp(&self, now: Instant, wall: Micros) -> bool {
         match self.verdict {
             ClockVerdict::Alone | ClockVerdict::Sure => !self.jumped(now, wall),
             ClockVerdict::Unsure => false,
@@ -86,7 +86,7 @@ impl ClockView {
 
     /// Returns whether the clock has stepped, or a majority has responded and disagrees with it.
     /// Until then there is no evidence against the clock; a new leader polls again.
-    pub fn is_refuted(&self) -> bool {
+    pub(crate) fn is_refuted(&self) -> bool {
         let has_samples = !self.lacks_majority && !self.offsets_ms.is_empty();
         self.step_ms.is_some() || (has_samples && self.verdict == ClockVerdict::Unsure)
     }
@@ -104,7 +104,7 @@ impl ClockView {
 
 /// The latest clock sample of each peer, and this node's clocks at the last poll.
 #[derive(Clone, Debug, Default)]
-pub struct PeerClocks {
+pub(crate) struct PeerClocks {
     last_poll: Option<(Instant, Micros)>,
     samples: BTreeMap<u64, ClockSample>,
     /// The time since which each other member has been polled.
@@ -123,7 +123,7 @@ struct ClockSample {
 
 impl PeerClocks {
     /// Sets the peers that are expected to respond.
-    pub fn set_peers(&mut self, others: &BTreeSet<u64>, now: Instant) {
+    pub(crate) fn set_peers(&mut self, others: &BTreeSet<u64>, now: Instant) {
         self.expected.retain(|peer, _| others.contains(peer));
         for peer in others {
             self.expected.entry(*peer).or_insert(now);
@@ -146,13 +146,13 @@ impl PeerClocks {
     }
 
     /// Records this node's monotonic and wall clocks at the start of a poll.
-    pub fn record_poll(&mut self, now: Instant, wall: Micros) {
+    pub(crate) fn record_poll(&mut self, now: Instant, wall: Micros) {
         self.last_poll = Some((now, wall));
     }
 
     /// Records a peer's wall clock, which the peer read at some time between `own_sent` and
     /// `own_received` on this node's wall clock.
-    pub fn record_response(
+    pub(crate) fn record_response(
         &mut self,
         peer: u64,
         received: Instant,
@@ -199,7 +199,7 @@ impl PeerClocks {
     }
 
     /// Compares this node's clock with those of `members` (the voters, including this node).
-    pub fn evaluate(
+    pub(crate) fn evaluate(
         &self,
         own: u64,
         members: impl IntoIterator<Item = u64>,

@@ -21,7 +21,7 @@ const MARKER_INTERVAL: Duration = Duration::from_millis(500);
 const WATERMARK_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The task that writes markers, and its inputs.
-pub struct MarkerTask<E: Env> {
+pub(crate) struct MarkerTask<E: Env> {
     /// The node's environment.
     pub env: E,
     /// The write-ahead log, whose durable watermark bounds every marker.
@@ -61,7 +61,7 @@ pub enum MarkerRequest {
 
 impl<E: Env> MarkerTask<E> {
     /// Runs on its own thread until the node drains and the last marker is written.
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let mut waiting: Vec<(u64, oneshot::Sender<u64>)> = Vec::new();
         loop {
             let stopping = *self.stopping.borrow_and_update();

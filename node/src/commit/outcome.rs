@@ -24,7 +24,7 @@ pub fn created_by(outcome: &Outcome) -> Option<Seq> {
 }
 
 /// Returns whether an earlier attempt of the request had already taken effect.
-pub fn is_replay(outcome: &Outcome) -> bool {
+pub(crate) fn is_replay(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Answered(result) if result.replayed)
 }
 

@@ -233,7 +233,7 @@ pub trait Propose: Clone + Send + Sync + 'static {
 }
 
 /// Creates the queue's handle and the task that drains it.
-pub fn proposer<E: Env, P: Propose>(
+pub(crate) fn proposer<E: Env, P: Propose>(
     env: E,
     consensus: P,
     inputs: Inputs,

@@ -30,7 +30,7 @@ use crate::env::Env;
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// The timeout of one cosign request. A member normally responds within milliseconds.
-pub const COSIGN_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const COSIGN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a seal after a membership change waits for cosignatures beyond the current majority.
 const FORMER_TIMEOUT: Duration = COSIGN_TIMEOUT;
@@ -66,7 +66,7 @@ pub trait CosignClient: Clone + Send + Sync + 'static {
 ///
 /// # Errors
 /// Fails if any ledger file is damaged: the node must not cosign then.
-pub fn handle_cosign<E: Env>(
+pub(crate) fn handle_cosign<E: Env>(
     env: &E,
     reader: &LedgerReader<E::Disk>,
     key: &CosignerKey,
@@ -108,7 +108,7 @@ pub fn handle_cosign<E: Env>(
 }
 
 /// The sealing task and its inputs.
-pub struct Sealer<E: Env, P, A> {
+pub(crate) struct Sealer<E: Env, P, A> {
     /// The node's environment.
     pub env: E,
     /// Proposes the checkpoint command.
@@ -133,7 +133,7 @@ pub struct Sealer<E: Env, P, A> {
 impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
     /// Seals pending groups whenever this node is the leader. It is cancel-safe: the next leader,
     /// or the next start, begins again from the ledger.
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let mut damages = self.ledger.reader.damages();
         let mut applying = self.ledger.applying.clone();
         loop {

@@ -157,13 +157,13 @@ impl SnapshotRegistry {
     }
 
     /// Returns the newest snapshot that a restart would have reached, whichever marker it reads.
-    pub fn newest_manifest(&self) -> Option<Arc<Manifest>> {
+    pub(crate) fn newest_manifest(&self) -> Option<Arc<Manifest>> {
         self.own().newest.clone()
     }
 
     /// Returns the index after which the log must be retained for snapshot receivers, if there are
     /// any.
-    pub fn retain_after(&self) -> Option<u64> {
+    pub(crate) fn retain_after(&self) -> Option<u64> {
         let mut own = self.own();
         own.transfers
             .retain(|_, transfer| transfer.ended.is_none_or(|ended| ended.elapsed() < GRACE));
@@ -206,7 +206,7 @@ impl SnapshotRegistry {
     }
 
     /// Discards an offer, unless a later one has replaced it.
-    pub fn discard_offer(&self, offer: &Arc<Offer>) {
+    pub(crate) fn discard_offer(&self, offer: &Arc<Offer>) {
         self.0.offer.send_if_modified(|current| {
             let is_same = current
                 .as_ref()
@@ -219,7 +219,7 @@ impl SnapshotRegistry {
     }
 
     /// Returns the ledger size of the newest durable marker.
-    pub fn durable_size(&self) -> TreeSize {
+    pub(crate) fn durable_size(&self) -> TreeSize {
         *self.0.durable_size.borrow()
     }
 

@@ -81,7 +81,7 @@ impl ListenSection {
 impl TlsSection {
     /// Resolves relative paths against `directory`.
     #[must_use]
-    pub fn relative_to(self, directory: &Path) -> Self {
+    pub(crate) fn relative_to(self, directory: &Path) -> Self {
         let resolve = |path: String| directory.join(path).to_string_lossy().into_owned();
         Self {
             certificate: resolve(self.certificate),
@@ -120,7 +120,7 @@ impl Config {
     }
 
     /// Returns the peer address overrides by node ID.
-    pub fn moved_peers(&self) -> BTreeMap<u64, String> {
+    pub(crate) fn moved_peers(&self) -> BTreeMap<u64, String> {
         self.peers
             .iter()
             .filter_map(|(node, address)| Some((node.parse().ok()?, address.clone())))

@@ -6,7 +6,7 @@ use candor_ledger::rules::{Key, Prefix, Record, StateView, ViewError};
 use candor_ledger::time::Micros;
 
 /// Returns the entry of a state-changing request that is still in the deduplication window.
-pub fn request_entry<V: StateView>(
+pub(crate) fn request_entry<V: StateView>(
     view: &V,
     tenant: &str,
     request_id: RequestId,
@@ -24,7 +24,7 @@ pub fn request_entry<V: StateView>(
 }
 
 /// Returns the entry that superseded a model, if there is one.
-pub fn model_superseded_by<V: StateView>(
+pub(crate) fn model_superseded_by<V: StateView>(
     view: &V,
     tenant: &str,
     model: &Model,
@@ -41,7 +41,7 @@ pub fn model_superseded_by<V: StateView>(
 
 /// Returns whether results of a superseded model still await their entries. Until they have them,
 /// it cannot be reinstated.
-pub fn is_cascading<V: StateView>(
+pub(crate) fn is_cascading<V: StateView>(
     view: &V,
     tenant: &str,
     model: &Model,
@@ -54,7 +54,7 @@ pub fn is_cascading<V: StateView>(
 
 /// Returns when a tick next has work: immediately after a model was superseded, otherwise at the
 /// earliest deadline.
-pub fn next_work<V: StateView>(view: &V) -> Result<Option<Micros>, ViewError> {
+pub(crate) fn next_work<V: StateView>(view: &V) -> Result<Option<Micros>, ViewError> {
     if view.next(&Prefix::cascades(), None)?.is_some() {
         return Ok(Some(Micros(0)));
     }

@@ -1,7 +1,7 @@
 //! Converts the `StandardLoggingPayload` objects that `LiteLLM`'s `generic_api` callback sends, one
 //! per call.
 
-use candor_records::legacy::parse_time;
+use candor_records::parse_timestamp;
 use candor_records::schema::{CaptureMethod, RecordKind, Status};
 use serde_json::{Map, Value, json};
 
@@ -66,7 +66,7 @@ fn convert_call(call: &Map<String, Value>, store_content: bool) -> PendingRecord
         None
     };
 
-    let occurred = text("startTime").and_then(|time| parse_time(&time, None).ok());
+    let occurred = text("startTime").and_then(|time| parse_timestamp(&time).ok());
     let failed = text("status").is_some_and(|status| status != "success");
     let request = text("messages");
     let response = text("response");

@@ -19,23 +19,23 @@ from candor._candor import Connection, Recorded
 from candor._capture import Capture, check_fields
 from candor._client import Client
 from candor._decision import Content, Decision, Observation, link_to_enclosing
+from candor._legacy import encode_as_released
 from candor._models import RecordedModel
 from candor._objects import is_service
 from candor._observe import Observer
 from candor._recorder import Policy, Recorder, number_field
-from candor._requests import Identifier, OwnDigest, Record, format_time, source_id, to_json, to_time
+from candor._requests import Identifier, OwnDigest, Record, format_time, source_id, to_time
 from candor._retries import Bounded, digest
 from candor._rules import to_rule
 from candor._tables import is_large_sparse_matrix, unpack
 from candor._values import (
     as_mapping,
     encode,
-    encode_plain,
     invalid,
     to_identifier,
 )
 from candor._warnings import warn
-from candor.errors import CandorError, CandorWarning, FieldError, OutcomeUnknown
+from candor.errors import CandorError, CandorWarning, OutcomeUnknown
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -461,21 +461,5 @@ def _encode_input(value: Any, is_stored: bool) -> tuple[str, str, str]:
     # An input that a release accepted keeps its digest, by which it may be looked up.
     if not capture.has_coordinates:
         with contextlib.suppress(TypeError, ValueError):
-            return data, *_encode_as_released(value)
+            return data, *encode_as_released(value)
     return data, data, hashlib.sha256(data.encode()).hexdigest()
-
-
-def _encode_as_released(value: Any) -> tuple[str, str]:
-    """Returns the input as JSON in which nested rows have no names, and its SHA-256 digest."""
-    mapping = as_mapping(value, "input_data")
-    value = value if mapping is None else mapping
-    if (data := encode_plain(value)) is not None:
-        hashed = data
-    else:
-        data = hashed = encode(value, "input_data")
-        if mapping is not None:
-            # An input keeps the digest that the first release gave it. That release wrote `NaT`
-            # and NumPy's times differently.
-            with contextlib.suppress(FieldError):
-                hashed = to_json(mapping, sort_keys=True)
-    return data, hashlib.sha256(hashed.encode()).hexdigest()

@@ -35,7 +35,7 @@ pub use config::EXAMPLE;
 pub use directory::{Destination, DirectoryBackup};
 pub use policy::policy;
 pub use policy::with_configured_parties;
-pub use service::{run_directory, run_file, run_file_with_backup, run_file_with_default_backup};
+pub use service::{run_directory, run_file, run_file_with_default_backup};
 
 /// Checks the text of a configuration, without opening the files that it names.
 pub fn check_config(text: &str) -> anyhow::Result<()> {

@@ -40,21 +40,8 @@ pub async fn run_directory(
     run(Config::read(path)?, false, Some(directory), stop).await
 }
 
-/// Like [`run_file`], and backs up to the location `to` with the client configuration `client`.
-pub async fn run_file_with_backup(
-    path: &Path,
-    to: String,
-    client: PathBuf,
-    stop: impl Future<Output = ()>,
-) -> anyhow::Result<()> {
-    let mut config = Config::read(path)?;
-    let backup = config.backup.get_or_insert_default();
-    backup.to = to;
-    backup.client = Some(client);
-    run(config, false, None, stop).await
-}
-
-/// Like [`run_file_with_backup`], but a `to` or `client` in the file's `[backup]` takes precedence.
+/// Like [`run_file`], and backs up to the location `to` with the client configuration `client`,
+/// unless the file's `[backup]` has its own.
 pub async fn run_file_with_default_backup(
     path: &Path,
     to: String,

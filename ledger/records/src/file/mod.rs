@@ -32,7 +32,7 @@ pub use packed::PackedRow;
 pub const FILE_BYTES_MAX: u64 = 1 << 30;
 
 /// The largest row. A record's contents can have 8 MiB.
-pub const ROW_BYTES_MAX: usize = 8 << 20;
+pub(crate) const ROW_BYTES_MAX: usize = 8 << 20;
 
 /// The size of a read buffer. The format is detected from the first one.
 const BUFFER_BYTES: usize = 1 << 16;

@@ -9,7 +9,7 @@ use crate::subject::parse_subject;
 
 /// The number and date conventions of one file or source.
 #[derive(Clone, Debug, Default)]
-pub struct ImportFormat {
+pub(crate) struct ImportFormat {
     /// Whether the decimal separator is a comma.
     pub decimal_comma: bool,
     /// The order of day and month. With `None`, ambiguous dates are rejected.
@@ -18,7 +18,7 @@ pub struct ImportFormat {
 
 /// An imported row, ready to be passed to the SDK.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ImportedRecord {
+pub(crate) struct ImportedRecord {
     /// The decision or model that the record is about.
     pub subject: Subject,
     /// The record kind.
@@ -33,7 +33,7 @@ pub struct ImportedRecord {
 ///
 /// # Errors
 /// Returns a message that names the invalid or missing column.
-pub fn import_row(
+pub(crate) fn import_row(
     columns: Map<String, Value>,
     kind: &str,
     format: &ImportFormat,

@@ -4,30 +4,11 @@ use candor_ledger::time::Micros;
 
 /// The order of day and month in a numeric date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DateOrder {
+pub(crate) enum DateOrder {
     /// 31/12/2026
     DayFirst,
     /// 12/31/2026
     MonthFirst,
-}
-
-/// Detects the order from a column's dates, by looking for a day above 12. Returns `None` if there
-/// is none, or if the dates contradict each other.
-pub fn detect_date_order(texts: impl Iterator<Item = impl AsRef<str>>) -> Option<DateOrder> {
-    let mut day_first = false;
-    let mut month_first = false;
-    for text in texts {
-        if let Some((first, second)) = slash_separated_pair(text.as_ref()) {
-            day_first |= first > 12;
-            month_first |= second > 12;
-        }
-    }
-
-    match (day_first, month_first) {
-        (true, false) => Some(DateOrder::DayFirst),
-        (false, true) => Some(DateOrder::MonthFirst),
-        _ => None,
-    }
 }
 
 /// Parses a timestamp, assuming UTC if it has no offset. Accepts ISO 8601 with `T` or a space,
@@ -35,7 +16,7 @@ pub fn detect_date_order(texts: impl Iterator<Item = impl AsRef<str>>) -> Option
 ///
 /// # Errors
 /// Returns a message if the timestamp is invalid or its date is ambiguous.
-pub fn parse(text: &str, order: Option<DateOrder>) -> Result<Micros, String> {
+pub(crate) fn parse(text: &str, order: Option<DateOrder>) -> Result<Micros, String> {
     let text = text.trim();
     let invalid =
         || format!("invalid timestamp `{text}`: expected RFC 3339, such as 2026-05-14T10:00:00Z");
@@ -167,18 +148,6 @@ fn split_offset(text: &str) -> Option<(&str, i64)> {
     Some((clock.trim_end(), sign * offset_min))
 }
 
-/// Returns the first two numbers of a date such as `31/12/2026`.
-fn slash_separated_pair(text: &str) -> Option<(u32, u32)> {
-    let date = text.split([' ', 'T']).next()?;
-    let mut parts = date.split('/');
-    let pair = (
-        parts.next()?.trim().parse().ok()?,
-        parts.next()?.parse().ok()?,
-    );
-    let year = parts.next()?;
-    (!year.is_empty()).then_some(pair)
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
@@ -218,14 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn the_date_order_is_detected_from_the_column_or_must_be_given() {
-        let of = |texts: &[&str]| detect_date_order(texts.iter().copied());
-        assert_eq!(of(&["01/02/2026", "31/01/2026"]), Some(DateOrder::DayFirst));
-        assert_eq!(
-            of(&["01/02/2026", "01/31/2026 10:00"]),
-            Some(DateOrder::MonthFirst)
-        );
-        assert_eq!(of(&["01/02/2026"]), None);
+    fn an_ambiguous_date_needs_its_order() {
         assert!(parse("01/02/2026", None).unwrap_err().contains("--dates"));
     }
 }

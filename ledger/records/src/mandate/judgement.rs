@@ -228,7 +228,8 @@ impl Finding {
 
     /// Returns whether a bound required a review, its deadline has passed, and there is still none.
     /// A review that came late is a violation too, but is no longer overdue.
-    pub fn is_review_overdue(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_review_overdue(&self) -> bool {
         self.question == Question::WithinBounds
             && self.answer == Answer::No
             && self.lacks_required_record()

@@ -40,7 +40,6 @@ mod warnings;
 mod windows;
 mod words;
 
-pub use crate::lifecycle::DOCUMENT_EVENT;
 pub use approvals::Approvals;
 pub use approvals::duties::Signatures;
 pub use documents::{DOCUMENT_KINDS, DOCUMENT_ROLE, Document, document_title};
@@ -154,7 +153,7 @@ impl Mandate {
 
     /// Like [`Mandate::parse`]. Under revision 1, `tools` and `documents` are unknown members,
     /// before revision 3 `approvers` is, and before revision 5 `outcomes`.
-    pub fn parse_under(revision: Revision, json: &Value) -> Result<Self, String> {
+    pub(crate) fn parse_under(revision: Revision, json: &Value) -> Result<Self, String> {
         let mut members = json.as_object().ok_or("expected a JSON object")?.clone();
         let mut tools = None;
         let mut documents = None;

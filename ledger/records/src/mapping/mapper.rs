@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use jiff::tz::TimeZone;
 use serde_json::Value;
@@ -12,7 +11,7 @@ use super::convert::{Format, duration_shift, is_missing};
 use super::options::Mapping;
 use super::path::{self, as_text, resolve};
 use super::profile::ColumnProfile;
-use super::record::{MappedRecord, MappedRow};
+use super::record::MappedRow;
 use super::vocabulary::{Vocabulary, is_time_of_decision};
 use crate::fields::{self, FieldType, Match, fold_name};
 use crate::number::DecimalMark;
@@ -20,7 +19,7 @@ use crate::time::{ALL_ORDERS, Clock, is_time_of_day, parse_zone};
 use crate::{names, persons, typed};
 
 mod ambiguous;
-mod build;
+pub(crate) mod build;
 mod former;
 mod frame;
 mod log_time;
@@ -50,7 +49,7 @@ pub struct Mapper {
 
 /// A value on its way to a field.
 #[derive(Clone)]
-struct Assignment {
+pub(crate) struct Assignment {
     field: String,
     /// `None` for a constant.
     column: Option<String>,
@@ -146,7 +145,7 @@ impl Mapper {
     }
 
     /// Whether a header cell names a column that this mapper would use.
-    pub fn knows_column(&self, name: &str) -> bool {
+    pub(crate) fn knows_column(&self, name: &str) -> bool {
         let mut paths = self
             .mapping
             .map
@@ -258,43 +257,6 @@ impl Mapper {
         self.map_row(columns, as_typed, Some(number))
     }
 
-    /// Returns the row's own record as release 0.1.0 read it, whose `source_id` may be in the ledger.
-    pub fn map_as_released(&self, mut columns: Columns) -> Option<MappedRecord> {
-        let vocabulary = Vocabulary::Former;
-        let notes = &mut Vec::new();
-        let assignments = self.take_assignments(vocabulary, &mut columns, None, notes);
-        let records = build::records(self, vocabulary, assignments, columns, notes);
-        records.ok()?.into_iter().next()
-    }
-
-    /// Returns the row's own record as release 0.2.0 read it, whose `source_id` may be in the ledger.
-    pub fn map_without_former_aliases(
-        &self,
-        columns: Columns,
-        as_typed: Option<&Columns>,
-    ) -> Option<MappedRecord> {
-        let row = self.map_by_vocabulary(columns, as_typed, None).ok()?;
-        row.records.into_iter().next()
-    }
-
-    /// Returns the row's own record as release 0.3.0 read it, if that differs from today's.
-    pub fn map_without_log_time(
-        &self,
-        columns: &Columns,
-        as_typed: Option<&Columns>,
-        subject: &Subject,
-    ) -> Option<MappedRecord> {
-        self.log_time_column()?;
-        let row = self
-            .map_with_former_aliases(columns.clone(), as_typed, Some(1))
-            .ok()?;
-        let mut record = row.records.into_iter().next()?;
-        if self.generates_ids() {
-            record.subject.clone_from(subject);
-        }
-        Some(record)
-    }
-
     fn map_row(
         &self,
         columns: Columns,
@@ -306,7 +268,7 @@ impl Mapper {
         Ok(row)
     }
 
-    fn map_with_former_aliases(
+    pub(crate) fn map_with_former_aliases(
         &self,
         columns: Columns,
         as_typed: Option<&Columns>,
@@ -326,7 +288,7 @@ impl Mapper {
         Ok(row)
     }
 
-    fn map_by_vocabulary(
+    pub(crate) fn map_by_vocabulary(
         &self,
         mut columns: Columns,
         as_typed: Option<&Columns>,
@@ -357,7 +319,7 @@ impl Mapper {
     }
 
     /// Takes the values for the fields out of a row.
-    fn take_assignments(
+    pub(crate) fn take_assignments(
         &self,
         vocabulary: Vocabulary,
         columns: &mut Columns,
@@ -410,7 +372,7 @@ impl Mapper {
         assignments
     }
 
-    fn generates_ids(&self) -> bool {
+    pub(crate) fn generates_ids(&self) -> bool {
         self.mapping.generate_ids == Some(true)
     }
 

@@ -5,12 +5,12 @@
 
 pub(crate) mod convert;
 mod explicit;
-mod mapper;
+pub(crate) mod mapper;
 mod options;
 mod path;
 mod profile;
 mod record;
-mod vocabulary;
+pub(crate) mod vocabulary;
 
 pub use explicit::apply_aliases;
 pub use mapper::{Ambiguity, FrameMapper, FrameRow, Mapper};

@@ -153,7 +153,7 @@ impl Mapping {
     ///
     /// # Errors
     /// If the preset is unknown.
-    pub fn with_preset(&self) -> Result<Self, String> {
+    pub(crate) fn with_preset(&self) -> Result<Self, String> {
         let Some(name) = &self.preset else {
             return Ok(self.clone());
         };

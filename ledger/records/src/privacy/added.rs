@@ -116,11 +116,6 @@ impl PrivacyPolicy {
     }
 }
 
-/// Whether a name, in any spelling, is that of a field which this kind gained in 0.2.0.
-pub fn is_added_field(kind: &str, name: &str) -> bool {
-    fields::is_added(kind, fields::field_of(name))
-}
-
 /// Whether [`PrivacyPolicy::with_erasable`] has an effect on a field of this name.
 pub fn is_added_to_any_kind(name: &str) -> bool {
     let name = snake_case(name);

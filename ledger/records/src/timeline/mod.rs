@@ -1,6 +1,6 @@
 //! The timeline of a decision: its records in plain language, for non-technical readers.
 //!
-//! Reports are verified by rendering them again, so a change of wording needs a new [`Revision`].
+//! Reports are verified by rendering them again, so a change of wording needs a new [`Layout`].
 //! It also runs in the browser verifier, where reading a clock panics.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,12 +14,13 @@ use candor_ledger::time::Micros;
 
 use crate::case::Case;
 use crate::json;
+use crate::layout::Layout;
 use crate::mandate::{Approvals, Mandate, Term, Vocabulary};
 use crate::packing::{Dependencies, KEY_ROLE};
 use crate::privacy::ERASABLE_FIELDS_ROLE;
 use crate::review::Review;
 use crate::schema::{Field, RecordKind, Text, field};
-use crate::view::{Record, Revision, SHIPPING_ALLOWANCE};
+use crate::view::{Record, SHIPPING_ALLOWANCE};
 use crate::{findings, names, retraction};
 
 mod capture;
@@ -51,7 +52,7 @@ pub struct Timeline<'t> {
     /// The media type and bytes of the contents that were read, by entry and role.
     pub contents: BTreeMap<(Seq, &'t str), (&'t str, &'t [u8])>,
     /// The wording. Only the verification of a report needs one that is not the current.
-    pub revision: Revision,
+    pub layout: Layout,
 }
 
 /// The chapters in display order, each with the record kinds that it lists.
@@ -160,7 +161,7 @@ type Erasures<'e> = BTreeMap<[u8; 32], (Seq, &'e Erase)>;
 struct RecordEntry<'s> {
     entry: &'s Entry,
     record: &'s RecordAdd,
-    revision: Revision,
+    layout: Layout,
 }
 
 impl Timeline<'_> {
@@ -168,7 +169,7 @@ impl Timeline<'_> {
         Some(RecordEntry {
             entry,
             record: Record::of(entry)?.body,
-            revision: self.revision,
+            layout: self.layout,
         })
     }
 
@@ -183,7 +184,7 @@ impl Timeline<'_> {
     }
 
     fn case(&self) -> Case<'_> {
-        let mut approvals = Approvals::under(self.revision);
+        let mut approvals = Approvals::under(self.layout.judge());
         for entry in &self.models {
             approvals.add(entry);
         }
@@ -210,7 +211,7 @@ impl Timeline<'_> {
             .iter()
             .map(|(heading, kinds)| chapter(heading, &|item| item.is_listed_among(kinds)))
             .collect();
-        if self.revision >= Revision::V3 {
+        if self.layout >= Layout::V3 {
             add_stated_reviews(&case, &mut chapters);
         }
         chapters.push(chapter("Retractions", &|item| item.is_retraction()));
@@ -242,18 +243,18 @@ impl Timeline<'_> {
 
         chapters.retain(|chapter| !chapter.steps.is_empty());
         self.flag_model_events(&mut chapters);
-        if self.revision >= Revision::V3 {
+        if self.layout >= Layout::V3 {
             self.mark_broken_contents(&mut chapters);
         }
-        if self.revision != Revision::V1 {
+        if self.layout != Layout::V1 {
             mark_retracted(&case, &mut chapters);
         }
-        if self.revision >= Revision::V3 {
+        if self.layout >= Layout::V3 {
             mark_copies(&case.copies(), &mut chapters);
         }
-        if self.revision >= Revision::V4 {
+        if self.layout >= Layout::V4 {
             let mut repeats = case.repeats();
-            if self.revision == Revision::V4 {
+            if self.layout == Layout::V4 {
                 // Its producers take the commitment for a field in which two decisions differ.
                 for record in case.entries().filter_map(Record::of) {
                     if record.body.record.get(tenant::COMMITMENT_FIELD).is_some() {
@@ -264,7 +265,7 @@ impl Timeline<'_> {
             let repeats = repeats.into_iter().map(|(seq, first)| (seq, Some(first)));
             mark_copies(&repeats.collect(), &mut chapters);
         }
-        if self.revision >= Revision::V5 {
+        if self.layout >= Layout::V5 {
             mark_trials(&case, &mut chapters);
         }
         chapters
@@ -272,8 +273,11 @@ impl Timeline<'_> {
 
     /// Adds a warning to each model event that is out of order.
     fn flag_model_events(&self, chapters: &mut [Chapter]) {
-        let mut irregular = irregular_under(self.revision, self.models.iter().copied());
-        irregular.extend(irregular_under(self.revision, self.entries.iter().copied()));
+        let mut irregular = irregular_under(self.layout.judge(), self.models.iter().copied());
+        irregular.extend(irregular_under(
+            self.layout.judge(),
+            self.entries.iter().copied(),
+        ));
         irregular.sort();
         irregular.dedup();
 
@@ -307,7 +311,7 @@ impl Timeline<'_> {
                 step.details.insert(0, ("recorded by".to_owned(), actor));
             }
 
-            if self.revision == Revision::V1 && record.is_late() {
+            if self.layout == Layout::V1 && record.is_late() {
                 let time = seconds(record.entry.time);
                 step.details.insert(0, ("recorded late".to_owned(), time));
             }
@@ -320,8 +324,7 @@ impl Timeline<'_> {
         let mut fields = item.displayed_fields();
         let mut headline = item.headline(&mut fields);
         let mut vocabulary = None;
-        if self.revision >= Revision::V6 && Record::of(entry).is_some_and(Vocabulary::is_statement)
-        {
+        if self.layout >= Layout::V6 && Record::of(entry).is_some_and(Vocabulary::is_statement) {
             "stated what the model's outcomes mean".clone_into(&mut headline);
             fields.remove(field::DOCUMENT_KIND.name());
             vocabulary = Vocabulary::of(entry);
@@ -343,7 +346,7 @@ impl Timeline<'_> {
         let mut details = Vec::new();
         let mut persons = item.persons();
         for (name, value) in members {
-            let is_v1 = self.revision == Revision::V1;
+            let is_v1 = self.layout == Layout::V1;
             if name == field::PERSON.name() && !is_v1 {
                 // They are listed together, at the place of the first.
                 details.append(&mut persons);
@@ -353,7 +356,7 @@ impl Timeline<'_> {
                 details.push(("outcomes".to_owned(), vocabulary.in_words().join("\n")));
             } else if name == field::MANDATE.name()
                 && !is_v1
-                && let Some(terms) = describe_mandate(value, self.revision)
+                && let Some(terms) = describe_mandate(value, self.layout)
             {
                 details.extend(terms);
             } else {
@@ -369,22 +372,17 @@ impl Timeline<'_> {
                 decrypted,
             ) {
                 (Some((seq, erase)), _) => {
-                    let approver = self.revision.display(&erase.approver);
-                    let reason = self.revision.display(&erase.reason);
+                    let approver = self.layout.display(&erase.approver);
+                    let reason = self.layout.display(&erase.reason);
                     let mut description =
                         format!("erased with the approval of {approver}; reason: {reason}");
-                    if self.revision >= Revision::V4 {
+                    if self.layout >= Layout::V4 {
                         description = format!("{description} (entry {seq})");
                     }
                     details.push((role.clone(), description));
                 }
                 (None, Some((media_type, bytes))) => {
-                    details.extend(describe_content_under(
-                        self.revision,
-                        role,
-                        media_type,
-                        bytes,
-                    ));
+                    details.extend(describe_content_under(self.layout, role, media_type, bytes));
                 }
                 (None, None) => {
                     let description =
@@ -406,7 +404,7 @@ impl Timeline<'_> {
 
     fn erasures(&self) -> Erasures<'_> {
         let mut erasures = Erasures::new();
-        let models = if self.revision >= Revision::V5 {
+        let models = if self.layout >= Layout::V5 {
             self.models.as_slice()
         } else {
             &[]
@@ -427,7 +425,7 @@ impl Timeline<'_> {
         digest: &[u8; 32],
     ) -> Option<(Seq, &'e Erase)> {
         let find = |digest: &[u8; 32]| erasures.get(digest).copied();
-        if self.revision < Revision::V3 {
+        if self.layout < Layout::V3 {
             return find(digest);
         }
         find(digest).or_else(|| find(&record.content.get(KEY_ROLE)?.digest))
@@ -451,8 +449,8 @@ impl Timeline<'_> {
                 return None;
             };
             let step = self.step(&self.record_entry(entry)?, 0, erasures);
-            let name = self.revision.display(&model.name);
-            let version = self.revision.display(&model.version);
+            let name = self.layout.display(&model.name);
+            let version = self.layout.display(&model.version);
             let headline = format!("{name} {version}: {}", step.headline);
             Some(Step { headline, ..step })
         });
@@ -512,9 +510,12 @@ fn mark_retracted(case: &Case<'_>, chapters: &mut [Chapter]) {
 }
 
 /// Returns a mandate in words, unless it is invalid.
-fn describe_mandate(mandate: &Value, revision: Revision) -> Option<Vec<(String, String)>> {
-    let mandate =
-        Mandate::parse_under(revision, &json::from_canonical(mandate.as_object()?).into()).ok()?;
+fn describe_mandate(mandate: &Value, layout: Layout) -> Option<Vec<(String, String)>> {
+    let mandate = Mandate::parse_under(
+        layout.judge(),
+        &json::from_canonical(mandate.as_object()?).into(),
+    )
+    .ok()?;
     let terms = mandate.in_words().into_iter();
     let describe = |term: Term| (term.heading.to_lowercase(), term.sentences.join("\n"));
     Some(terms.map(describe).collect())
@@ -531,19 +532,19 @@ fn describe_person(person: &Value) -> (String, String) {
 
 /// Describes a content that was read, as labels and values. Erasable fields are listed one by one.
 pub fn describe_content(role: &str, media_type: &str, bytes: &[u8]) -> Vec<(String, String)> {
-    describe_content_under(Revision::default(), role, media_type, bytes)
+    describe_content_under(Layout::default(), role, media_type, bytes)
 }
 
 /// Describes a content as that revision does.
 pub fn describe_content_under(
-    revision: Revision,
+    layout: Layout,
     role: &str,
     media_type: &str,
     bytes: &[u8],
 ) -> Vec<(String, String)> {
     let fields = if role != ERASABLE_FIELDS_ROLE {
         None
-    } else if revision < Revision::V3 {
+    } else if layout < Layout::V3 {
         candor_ledger::canonical::parse(bytes).ok()
     } else {
         json::parse_erasable_fields(bytes)
@@ -623,7 +624,7 @@ impl RecordEntry<'_> {
     /// Returns the kind, if the revision knows it.
     fn kind(&self) -> Option<RecordKind> {
         RecordKind::parse(&self.record.kind)
-            .filter(|kind| self.revision != Revision::V1 || !STEP_KINDS_SINCE_V2.contains(kind))
+            .filter(|kind| self.layout != Layout::V1 || !STEP_KINDS_SINCE_V2.contains(kind))
     }
 
     /// Returns whether the record belongs to the chapter of these kinds.
@@ -638,42 +639,42 @@ impl RecordEntry<'_> {
     /// Returns the permanent fields, with names as the revision shows them.
     fn displayed_fields(&self) -> Object {
         let RecordAdd { kind, record, .. } = self.record;
-        if self.revision < Revision::V3 {
+        if self.layout < Layout::V3 {
             return record.clone();
         }
         json::to_canonical(&names::display_fields(kind, record))
     }
 
     fn is_register(&self) -> bool {
-        self.revision != Revision::V1 && tenant::is_register(self.entry)
+        self.layout != Layout::V1 && tenant::is_register(self.entry)
     }
 
     fn is_retraction(&self) -> bool {
-        self.revision != Revision::V1 && retraction::is_retraction(self.entry)
+        self.layout != Layout::V1 && retraction::is_retraction(self.entry)
     }
 
     /// Returns the record, unless the revision takes its stated time as it is.
     fn record_unless_v1(&self) -> Option<Record<'_>> {
-        if self.revision == Revision::V1 {
+        if self.layout == Layout::V1 {
             return None;
         }
         Record::of(self.entry)
     }
 
     fn shows(&self, field: &str) -> bool {
-        if self.revision >= Revision::V3 && self.is_for_linking(field) {
+        if self.layout >= Layout::V3 && self.is_for_linking(field) {
             return false;
         }
-        if self.revision >= Revision::V5 && field == tenant::COMMITMENT_FIELD {
+        if self.layout >= Layout::V5 && field == tenant::COMMITMENT_FIELD {
             return false;
         }
 
-        if self.revision >= Revision::V5 && field == field::MODEL_CHECKSUM.name() {
+        if self.layout >= Layout::V5 && field == field::MODEL_CHECKSUM.name() {
             return true;
         }
 
         let is_internal = [tenant::KEY_FIELD, tenant::PERSONS_FIELD].contains(&field);
-        !HIDDEN_FIELDS.contains(&field) && (self.revision == Revision::V1 || !is_internal)
+        !HIDDEN_FIELDS.contains(&field) && (self.layout == Layout::V1 || !is_internal)
     }
 
     /// Whether a field holds only the digests by which gateways match records.
@@ -699,7 +700,7 @@ impl RecordEntry<'_> {
             return Vec::new();
         };
 
-        let captured = capture_under(self.revision, entry).by(&entry.actor);
+        let captured = capture_under(self.layout.judge(), entry).by(&entry.actor);
         let mut facts = vec![("captured".to_owned(), captured)];
         if record.delay() > SHIPPING_ALLOWANCE {
             let late = if record.is_late() { " late" } else { "" };
@@ -755,14 +756,14 @@ impl RecordEntry<'_> {
 
     /// Returns a one-sentence summary, and removes the fields that it covers.
     fn headline(&self, fields: &mut Object) -> String {
-        if self.revision != Revision::V1
+        if self.layout != Layout::V1
             && let Some(step) = findings::Step::of(self.entry)
         {
             return step.to_string();
         }
 
         // The details have that name already.
-        if self.revision >= Revision::V3
+        if self.layout >= Layout::V3
             && let Some(observed) = field::OBSERVED_MODEL.read(fields)
             && field::MODEL_VERSION.read(fields) == Some(observed)
         {

@@ -7,9 +7,10 @@ use candor_ledger::escape::escaped;
 
 use super::model::{Block, Part, Speaker, Tool, ToolResult};
 use crate::case::Case;
+use crate::layout::Layout;
 use crate::names;
 use crate::schema::{ServedFrom, Status, field};
-use crate::view::{Record, Revision, seconds};
+use crate::view::{Record, seconds};
 
 /// The ledger's facts about a turn or a tool.
 #[derive(Clone, Debug)]
@@ -43,14 +44,14 @@ pub struct Captions(BTreeMap<u64, Caption>);
 
 impl Captions {
     pub fn new(entries: &[&Entry]) -> Self {
-        Self::under(Revision::default(), entries)
+        Self::under(Layout::default(), entries)
     }
 
-    pub fn under(revision: Revision, entries: &[&Entry]) -> Self {
+    pub fn under(layout: Layout, entries: &[&Entry]) -> Self {
         let case = Case::new(entries.iter().copied());
         let mut captions = BTreeMap::new();
         for record in case.entries().filter_map(Record::of) {
-            let mut caption = Caption::new(revision, record);
+            let mut caption = Caption::new(layout, record);
             if let Some(seq) = case.retracted().get(&record.entry.seq) {
                 caption.warnings.push(format!("retracted by entry {seq}"));
             }
@@ -65,7 +66,7 @@ impl Captions {
 }
 
 impl Caption {
-    fn new(revision: Revision, record: Record<'_>) -> Self {
+    fn new(layout: Layout, record: Record<'_>) -> Self {
         let display = |name| names::display(name).into_owned();
         let mut facts = Vec::new();
         match (
@@ -104,7 +105,7 @@ impl Caption {
         if reasons.clone().any(is_length_limit) {
             warnings.push("the response reached its length limit".to_owned());
         }
-        if revision >= Revision::V5 && reasons.any(is_filter) {
+        if layout >= Layout::V5 && reasons.any(is_filter) {
             warnings.push("the provider's filter stopped the response".to_owned());
         }
 
@@ -119,7 +120,7 @@ impl Caption {
         };
         if record.has(field::CONTENTS) {
             // Size is only one cause: a crash of the gateway loses the answer too.
-            let warning = if revision >= Revision::V6 {
+            let warning = if layout >= Layout::V6 {
                 "not stored completely"
             } else {
                 "too large to be stored completely"

@@ -20,7 +20,7 @@ pub struct ContentCounts {
 
 impl ContentCounts {
     /// Whether the file shows any content.
-    pub fn has_texts(self) -> bool {
+    pub(crate) fn has_texts(self) -> bool {
         self.proved + self.unproved > 0
     }
 

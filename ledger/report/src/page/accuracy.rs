@@ -53,7 +53,7 @@ fn describe_evaluations(selection: &Selection<'_>) -> Vec<String> {
     }
     evaluations.sort_by_key(|(record, _)| record.entry.seq);
 
-    let approvals = selection.approvals(selection.bundle.revision());
+    let approvals = selection.approvals(selection.bundle.layout());
     let deciders: Vec<_> = selection
         .figures
         .deciders

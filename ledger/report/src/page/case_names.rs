@@ -1,6 +1,6 @@
 //! Names cases on a first page, which from layout 6 on has no ID in hexadecimal.
 
-use candor_records::view::Revision;
+use candor_records::layout::Layout;
 
 use super::words::{NAME_CHARS_MAX, day, number, readable, truncate};
 use crate::cases::Case;
@@ -12,7 +12,7 @@ const HEX_DIGITS_MIN: usize = 16;
 /// Returns a case's ID, or its day and its first entry if nobody could read the ID.
 pub(super) fn case_name(case: &Case<'_>) -> String {
     match case.entries.first() {
-        Some(first) if case.revision >= Revision::V6 && is_hexadecimal(case.id) => {
+        Some(first) if case.layout >= Layout::V6 && is_hexadecimal(case.id) => {
             format!("{} (entry {})", day(case.local(first.time)), first.seq)
         }
         _ => truncate(case.id, NAME_CHARS_MAX),

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use candor_ledger::index::Event;
 use candor_records::findings::Action;
 use candor_records::label::Label;
+use candor_records::layout::Layout;
 use candor_records::mandate::{Question, Rating, ReviewState};
 use candor_records::review::Review;
 use candor_records::schema::{Field, Json, field};
 use candor_records::timeline::capture_under;
-use candor_records::view::{Revision, value_text};
+use candor_records::view::value_text;
 
 use super::exceptions::Violation;
 use super::gaps::open_reason;
@@ -43,8 +44,8 @@ impl Figures {
 
         self.add_shown_models(selection);
         self.decisions.add(selection);
-        if selection.bundle.revision() >= Revision::V5 {
-            let approvals = selection.approvals(selection.bundle.revision());
+        if selection.bundle.layout() >= Layout::V5 {
+            let approvals = selection.approvals(selection.bundle.layout());
             self.trials.add(selection, &approvals);
             self.outcomes.add(selection, &approvals);
             self.add_mandates(selection, &approvals);
@@ -70,7 +71,7 @@ impl Figures {
         }
         for record in case.unretracted_records() {
             self.captured
-                .add(&capture_under(case.revision, record.entry).to_string());
+                .add(&capture_under(case.layout.judge(), record.entry).to_string());
         }
     }
 
@@ -103,8 +104,8 @@ impl Figures {
         for case in selection.real_cases() {
             let models: BTreeSet<_> = case
                 .effective_records()
-                .filter(|record| case.revision < Revision::V4 || !record.is_unanswered())
-                .flat_map(|record| ModelName::by_model(record, case.revision))
+                .filter(|record| case.layout < Layout::V4 || !record.is_unanswered())
+                .flat_map(|record| ModelName::by_model(record, case.layout))
                 .filter_map(shown_name)
                 .collect();
             for model in models {
@@ -196,7 +197,7 @@ impl Decisions {
         };
         self.categories.extend_texts(texts(field::CATEGORY.raw()));
         self.purposes.extend_texts(texts(field::PURPOSE.raw()));
-        if selection.bundle.revision() < Revision::V3 {
+        if selection.bundle.layout() < Layout::V3 {
             self.predictions
                 .extend_texts(texts(field::PREDICTION.raw()));
         } else {
@@ -206,7 +207,7 @@ impl Decisions {
         self.results
             .extend(cases().filter_map(|case| case.folded.result()).map(keyed));
 
-        if selection.bundle.revision() >= Revision::V6 {
+        if selection.bundle.layout() >= Layout::V6 {
             self.charted_results = self.results.most_frequent(CHARTED_MAX);
         }
 
@@ -223,7 +224,7 @@ impl Decisions {
             self.reviewed += 1;
             // A reviewer can also "confirm" with another result.
             let is_overridden = reviews.iter().any(Review::is_override)
-                || (is_changed && case.revision >= Revision::V6);
+                || (is_changed && case.layout >= Layout::V6);
             self.overridden += usize::from(is_overridden);
             self.reviewed_as_stated += usize::from(reviews.iter().all(Review::is_stated));
         }

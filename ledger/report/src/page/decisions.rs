@@ -1,7 +1,7 @@
 //! The section "What was decided" of a report's first page.
 
 use candor_ledger::time::Micros;
-use candor_records::view::Revision;
+use candor_records::layout::Layout;
 
 use super::accuracy;
 use super::gaps::REASON_CHARS_MAX;
@@ -30,14 +30,14 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
         ("Purpose", most_frequent(&decisions.purposes)),
         ("The model's results", most_frequent(&decisions.predictions)),
     ];
-    if selection.bundle.revision() < Revision::V3 {
+    if selection.bundle.layout() < Layout::V3 {
         facts.push(("Human review", describe_reviews(decisions)));
     } else {
         facts.push((
             "Human review",
             describe_reviews(decisions) + &describe_awaiting(decisions),
         ));
-        let ending = if selection.bundle.revision() < Revision::V5 {
+        let ending = if selection.bundle.layout() < Layout::V5 {
             "How it ended"
         } else {
             "Result after review"

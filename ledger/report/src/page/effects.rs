@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use candor_records::label::Label;
+use candor_records::layout::Layout;
 use candor_records::mandate::{Approvals, Finding, Rating};
 use candor_records::schema::{RecordKind, field};
-use candor_records::view::{Record, Revision};
+use candor_records::view::Record;
 
 use super::case_names::{self, case_name};
 use super::decisions::most_frequent;
@@ -25,7 +26,7 @@ impl Trials {
                 .filter(|record| record.is_model_use());
             for record in uses.filter(|record| record.is_trial()) {
                 let is_without_effect = case.folded.without_effect().contains(&record.entry.seq);
-                if !is_without_effect && case.revision < Revision::V6 {
+                if !is_without_effect && case.layout < Layout::V6 {
                     self.carried_out += usize::from(record.is_a(RecordKind::Decision));
                     continue;
                 }
@@ -124,7 +125,7 @@ impl Outcomes {
                 harmed_cases.push(case_name(case));
             }
             // The label of a trial hides no harm, but its outcomes are no real use.
-            if case.revision >= Revision::V6 && folded.is_trial() {
+            if case.layout >= Layout::V6 && folded.is_trial() {
                 continue;
             }
 
@@ -142,7 +143,7 @@ impl Outcomes {
             let is_replaced = folded.prediction().as_ref() != Some(&result);
             if is_replaced && !execution.is_carried_out {
                 self.unconfirmed_overrides += 1;
-                if case.revision >= Revision::V6 {
+                if case.layout >= Layout::V6 {
                     self.unconfirmed_cases.add(case_name(case));
                 }
             }

@@ -2,9 +2,10 @@
 
 use candor_ledger::time::Micros;
 use candor_records::findings::{Action, FindingState, Kind, Step, basis_of, violations};
+use candor_records::layout::Layout;
 use candor_records::mandate::Finding;
 use candor_records::schema::{RecordKind, field};
-use candor_records::view::{Record, Revision};
+use candor_records::view::Record;
 
 use super::html::{Html, cell};
 use super::measures;
@@ -86,15 +87,15 @@ impl Response {
 
     /// Returns the response to failed fairness or to drift, which is recorded under the model.
     pub(super) fn for_remark(remark: &Remark, selection: &Selection<'_>) -> Self {
-        let revision = selection.bundle.revision();
-        let approvals = selection.approvals(revision);
+        let layout = selection.bundle.layout();
+        let approvals = selection.approvals(layout);
         let steps: Vec<_> = selection
             .lifecycles
             .values()
             .flatten()
             .filter_map(|entry| Step::of(entry))
             .filter(|step| step.finding == remark.finding)
-            .filter(|step| revision < Revision::V7 || step.counts(&approvals, &[]))
+            .filter(|step| layout < Layout::V7 || step.counts(&approvals, &[]))
             .collect();
         Self::from_state(&FindingState::of(&steps, ""), |time| selection.local(time))
     }
@@ -217,7 +218,7 @@ fn case_cell(case: &Case<'_>) -> String {
     let mut parts = vec![case.id.to_owned()];
     if let Some(record) = case.main_record() {
         parts.push(day(case.local(record.occurred())));
-        let result = if case.revision < Revision::V3 {
+        let result = if case.layout < Layout::V3 {
             record.get(field::PREDICTION.text()).map(str::to_owned)
         } else {
             case.folded.ending()

@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Entry, Subject};
+use candor_records::layout::Layout;
 use candor_records::mandate::{Document, Mandate, Question, document_title};
 use candor_records::schema::{ModelEvent, RecordKind, field};
-use candor_records::view::{Record, Revision};
+use candor_records::view::Record;
 
 use super::case_names::case_name;
 use super::decisions;
@@ -81,7 +82,7 @@ pub(super) fn write_issuer(page: &mut Html, selection: &Selection<'_>) {
         .zone
         .as_ref()
         .map_or("UTC", |zone| zone.name.as_str());
-    let issued_by = if page.revision >= Revision::V6 {
+    let issued_by = if page.layout >= Layout::V6 {
         "Issued by the operator of the log:"
     } else {
         "Issued by"
@@ -133,7 +134,7 @@ pub(super) fn write_models(page: &mut Html, selection: &Selection<'_>) {
         ]
     });
     // From layout 5 on, the first page lists each approval with its own cases.
-    let approved = if selection.bundle.revision() >= Revision::V5 {
+    let approved = if selection.bundle.layout() >= Layout::V5 {
         "Last approved"
     } else {
         "Approved"
@@ -148,14 +149,14 @@ pub(super) fn write_models(page: &mut Html, selection: &Selection<'_>) {
         page.text("p class=\"quiet\"", &format!("The annex has {more}."));
     }
 
-    if selection.bundle.revision() >= Revision::V5 {
+    if selection.bundle.layout() >= Layout::V5 {
         return;
     }
-    if selection.bundle.revision() >= Revision::V4 {
+    if selection.bundle.layout() >= Layout::V4 {
         return list_limits(page, selection);
     }
 
-    let approvals = selection.approvals(selection.bundle.revision());
+    let approvals = selection.approvals(selection.bundle.layout());
     let records = selection.unretracted_cases().filter_map(Case::main_record);
     let newest = records.max_by_key(|record| record.occurred());
     let mandate = newest.and_then(|record| approvals.mandate_of(record));
@@ -187,7 +188,7 @@ fn list_limits(page: &mut Html, selection: &Selection<'_>) {
         }
     }
 
-    let approvals = selection.approvals(selection.bundle.revision());
+    let approvals = selection.approvals(selection.bundle.layout());
     let mut items = Vec::new();
     for (model, record) in newest {
         let Some((_, mandate)) = approvals.mandate_of(record) else {
@@ -230,15 +231,15 @@ pub(super) fn describe_approval(selection: &Selection<'_>, events: &[&Entry]) ->
         .filter_map(|entry| Record::of(entry))
         .filter(|record| record.is_a(RecordKind::Model))
         .filter(|record| record.get(field::MODEL_EVENT) == Some(ModelEvent::DeploymentApproved));
-    let known = selection.approvals(selection.bundle.revision());
+    let known = selection.approvals(selection.bundle.layout());
     let approvers = approver_list(selection.bundle.approvers.as_ref());
     let counts = |record: &Record<'_>| {
-        selection.bundle.revision() < Revision::V4
+        selection.bundle.layout() < Layout::V4
             || known.accepts(&record.entry.actor, record.entry.seq, &approvers)
     };
     // One that waits for a second approver leaves the earlier one in force.
     let is_in_force = |record: &Record<'_>| match &record.entry.subject {
-        Subject::Model(model) if selection.bundle.revision() >= Revision::V5 => {
+        Subject::Model(model) if selection.bundle.layout() >= Layout::V5 => {
             !known.is_void(model, record.entry.seq)
         }
         _ => true,
@@ -251,7 +252,7 @@ pub(super) fn describe_approval(selection: &Selection<'_>, events: &[&Entry]) ->
     let approved = day(selection.local(latest.occurred()));
     let mut actors = vec![latest.entry.actor.clone()];
     if let Subject::Model(model) = &latest.entry.subject
-        && selection.bundle.revision() >= Revision::V5
+        && selection.bundle.layout() >= Layout::V5
     {
         let signed = known.signatures(model, latest.entry.seq, &approvers).actors;
         if signed.len() > 1 {
@@ -273,7 +274,7 @@ pub(super) fn describe_approval(selection: &Selection<'_>, events: &[&Entry]) ->
 fn describe_documents(selection: &Selection<'_>, events: &[&Entry]) -> String {
     let title = |document: Document<'_>| {
         let title = truncate(&document_title(document.kind), NAME_CHARS_MAX);
-        let is_erased = selection.bundle.revision() >= Revision::V5
+        let is_erased = selection.bundle.layout() >= Layout::V5
             && document.erased_in(events.iter().copied()).is_some();
         if is_erased {
             return format!("{title} (erased)");
@@ -380,7 +381,7 @@ fn question_row(
     if examples.is_empty() {
         return None;
     }
-    if selection.bundle.revision() < Revision::V5 {
+    if selection.bundle.layout() < Layout::V5 {
         examples.truncate(1);
     }
 
@@ -429,17 +430,17 @@ pub(super) fn write_fairness_and_drift(page: &mut Html, selection: &Selection<'_
         let failed = count(Some(false));
         let unsettled = count(None);
         let answer = match (passed, failed, unsettled) {
-            (0, 0, 0) if selection.bundle.revision() >= Revision::V5 => {
+            (0, 0, 0) if selection.bundle.layout() >= Layout::V5 => {
                 "No saved test covers these cases. One that was run without saving it leaves no \
                  record."
                     .to_owned()
             }
-            (0, 0, 0) if selection.bundle.revision() >= Revision::V4 => {
+            (0, 0, 0) if selection.bundle.layout() >= Layout::V4 => {
                 "Not tested: no test is set up for these cases.".to_owned()
             }
             (0, 0, 0) => "Not evidenced: no test covers this period.".to_owned(),
             (_, 0, 0) => format!("Yes, in {}.", counted(passed, "test")),
-            (_, 0, _) if selection.bundle.revision() >= Revision::V5 => format!(
+            (_, 0, _) if selection.bundle.layout() >= Layout::V5 => format!(
                 "No test failed, but the data do not settle {unsettled} of {}.",
                 counted(tests.len(), "test")
             ),
@@ -500,7 +501,7 @@ pub(super) fn write_how_to_check(page: &mut Html, selection: &Selection<'_>) {
         quoted(&bundle.tenant)
     );
     // A report that ends early is no answer for somebody who states the whole period.
-    let is_current = bundle.revision() >= Revision::V4;
+    let is_current = bundle.layout() >= Layout::V4;
     let answers_scope = !(is_current && selection.ends_early());
     if scope.person.is_none() && answers_scope {
         command = format!("{command} --subject={}", quoted(&scope.to_subject()));
@@ -516,7 +517,7 @@ pub(super) fn write_how_to_check(page: &mut Html, selection: &Selection<'_>) {
         "neither the records nor these pages were changed. It does not mean that all was well, or \
          that every case is here"
     };
-    let source = if page.revision >= Revision::V6 {
+    let source = if page.layout >= Layout::V6 {
         " The verifier is one file of each release of Candor, which is open source, and runs offline. \
          The operator can supply both; a copy of your own is safer."
     } else if is_current {
@@ -527,7 +528,7 @@ pub(super) fn write_how_to_check(page: &mut Html, selection: &Selection<'_>) {
     };
     let instruction = if bundle.has_case_file() {
         "Keep its case file beside it, with the same name and the ending <code>.cases</code>, and run:"
-    } else if bundle.revision() >= Revision::V5 {
+    } else if bundle.layout() >= Layout::V5 {
         "Open <code>candor-verify.html</code> in a browser, drop both files on it and require the \
          receipt, or run:"
     } else {
@@ -537,11 +538,11 @@ pub(super) fn write_how_to_check(page: &mut Html, selection: &Selection<'_>) {
         "Parts marked &quot;Stated by {}&quot; are unchanged too, but rest on the operator's word.",
         Text(&page.operator)
     );
-    let statements = if page.has_receipt && page.revision >= Revision::V6 {
+    let statements = if page.has_receipt && page.layout >= Layout::V6 {
         &stated
     } else if page.has_receipt {
         "Parts marked &quot;Stated by the issuer&quot; are unchanged too, but rest on the issuer's word."
-    } else if bundle.revision() >= Revision::V5 {
+    } else if bundle.layout() >= Layout::V5 {
         "This file has no receipt, so that command refuses it: ask for a new report. Without \
          <code>--require issued</code>, it checks only the records."
     } else {

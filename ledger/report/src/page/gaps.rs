@@ -1,8 +1,8 @@
 //! Lists, in plain words, what a report's records do not show.
 
+use candor_records::layout::Layout;
 use candor_records::mandate::{Question, Rating};
 use candor_records::timeline::seconds;
-use candor_records::view::Revision;
 
 use super::words::{claim, counted, readable, reason, truncate};
 use crate::bundle::{Bundle, Completeness, Topic};
@@ -21,7 +21,7 @@ pub(super) fn in_report(selection: &Selection<'_>) -> Vec<String> {
             "This report has no proof that it lists every case: {reason}."
         ));
     }
-    if selection.ends_early() && bundle.revision() >= Revision::V4 {
+    if selection.ends_early() && bundle.layout() >= Layout::V4 {
         gaps.push(format!(
             "The period had not ended when this report was made. It covers only the time up to {}.",
             seconds(selection.as_of)
@@ -94,10 +94,10 @@ pub(super) fn in_cases(selection: &Selection<'_>) -> Vec<String> {
     }
 
     if let stated @ 1.. = selection.count(Rating::AsStated) {
-        let cause = if selection.bundle.revision() < Revision::V3 {
+        let cause = if selection.bundle.layout() < Layout::V3 {
             "Their records or approvals were logged later than the events, so the dates and the \
              order rest on the operator's word."
-        } else if selection.bundle.revision() >= Revision::V4 {
+        } else if selection.bundle.layout() >= Layout::V4 {
             "Their records were logged late or replace retracted ones, or nobody independent \
              supplied a review, an evaluation or a document. They rest on the operator's word."
         } else {

@@ -1,7 +1,7 @@
 //! The coloured paragraph with which a report on a period or a case opens.
 
+use candor_records::layout::Layout;
 use candor_records::mandate::Rating;
-use candor_records::view::Revision;
 
 use super::exceptions::is_failed_test;
 use super::html::Html;
@@ -12,7 +12,7 @@ use crate::cases::Selection;
 
 /// The colour follows the mandates, the findings and the counts of the report's scope.
 pub(super) fn write(page: &mut Html, selection: &Selection<'_>, has_gaps: bool) {
-    let is_current = selection.bundle.revision() >= Revision::V4;
+    let is_current = selection.bundle.layout() >= Layout::V4;
     let has_failed = |topic| measures::on(selection, topic).iter().any(is_failed_test);
     let has_violations = selection.figures.violations.all > 0;
     let is_unfair = has_failed(Topic::Fairness);
@@ -27,7 +27,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, has_gaps: bool) 
         ));
     }
     let retractions = &selection.figures.retractions;
-    if selection.bundle.revision() >= Revision::V5
+    if selection.bundle.layout() >= Layout::V5
         && retractions.records > 0
         && retractions.with_violation == 0
     {
@@ -49,7 +49,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, has_gaps: bool) 
         text.push("The model's results drifted.".to_owned());
     }
 
-    if selection.ends_early() && selection.bundle.revision() >= Revision::V7 {
+    if selection.ends_early() && selection.bundle.layout() >= Layout::V7 {
         text.push("The period has not ended, so further cases may follow.".to_owned());
     }
 
@@ -60,7 +60,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, has_gaps: bool) 
 
     // Harm breaks no term, so it gives no colour. But a green page must not seem to deny it.
     if let harmed @ 1.. = selection.figures.outcomes.harms.total
-        && selection.bundle.revision() >= Revision::V5
+        && selection.bundle.layout() >= Layout::V5
     {
         text.push(format!("Harm is recorded in {}.", counted(harmed, "case")));
     }
@@ -77,7 +77,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, has_gaps: bool) 
     // Trials alone give no answer, and leave no gap to point to.
     let figures = &selection.figures;
     let is_all_trials =
-        selection.bundle.revision() >= Revision::V6 && figures.cases == figures.trials.cases;
+        selection.bundle.layout() >= Layout::V6 && figures.cases == figures.trials.cases;
     if lacks_evidence && (has_gaps || !is_all_trials) {
         text.push("Not everything is evidenced: see below.".to_owned());
     }
@@ -115,9 +115,9 @@ fn describe_cases(selection: &Selection<'_>) -> String {
             number(violations.all),
             number(violations.open)
         )
-    } else if selection.bundle.revision() >= Revision::V6 && total == 0 {
+    } else if selection.bundle.layout() >= Layout::V6 && total == 0 {
         "No case of real use is recorded.".to_owned()
-    } else if selection.bundle.revision() < Revision::V4 || kept == 0 {
+    } else if selection.bundle.layout() < Layout::V4 || kept == 0 {
         format!("No violation is recorded in {cases}.")
     } else if kept < total {
         format!(

@@ -4,8 +4,8 @@
 use std::fmt::{self, Write as _};
 
 use candor_ledger::escape::escaped;
+use candor_records::layout::Layout;
 use candor_records::mandate::Rating;
-use candor_records::view::Revision;
 
 /// Marks a part that anybody could have written.
 pub(super) const NOT_VERIFIED: &str = "<b class=\"badge\">Not verified</b>";
@@ -21,7 +21,7 @@ pub(super) struct Html {
     pub(super) has_receipt: bool,
     /// The words for the party on whose word the stated parts rest.
     pub(super) operator: String,
-    pub(super) revision: Revision,
+    pub(super) layout: Layout,
 }
 
 /// Displays untrusted text so that it is neither markup nor invisible. Backslashes stay, so text

@@ -1,7 +1,7 @@
 //! The order of a report's parts in each layout.
 
 use candor_ledger::time::Micros;
-use candor_records::view::Revision;
+use candor_records::layout::Layout;
 
 use super::exceptions::{self, Violation};
 use super::html::Html;
@@ -37,16 +37,16 @@ pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
         .cases
         .iter()
         .any(|case| case.contents.transcript.is_some());
-    let mut page = start_page(&title(bundle), bundle.revision(), has_transcripts);
+    let mut page = start_page(&title(bundle), bundle.layout(), has_transcripts);
     page.has_receipt = bundle.issued.is_some();
     page.operator = bundle.operator();
-    if bundle.revision() >= Revision::V5 && !page.has_receipt {
+    if bundle.layout() >= Layout::V5 && !page.has_receipt {
         let notice = "This report has no receipt from the log. Anybody could have changed its title, \
              and the parts marked \"Not verified\".";
         page.text("p class=\"notice\"", notice);
     }
 
-    if bundle.revision() == Revision::V1 {
+    if bundle.layout() == Layout::V1 {
         write_layout_1(&mut page, selection);
     } else {
         write_layout_2(&mut page, selection);
@@ -60,9 +60,9 @@ pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
 }
 
 /// Writes a page up to its heading.
-pub(super) fn start_page(title: &str, revision: Revision, has_transcripts: bool) -> Html {
+pub(super) fn start_page(title: &str, layout: Layout, has_transcripts: bool) -> Html {
     let mut page = Html {
-        revision,
+        layout,
         ..Html::default()
     };
     if has_transcripts {
@@ -74,13 +74,13 @@ pub(super) fn start_page(title: &str, revision: Revision, has_transcripts: bool)
 
     // A checkout may have other line endings.
     let mut style: Vec<_> = STYLE.lines().collect();
-    if revision >= Revision::V2 {
+    if layout >= Layout::V2 {
         style.extend(STYLE_2.lines());
     }
-    if revision >= Revision::V3 {
+    if layout >= Layout::V3 {
         style.extend(STYLE_3.lines());
     }
-    if revision >= Revision::V5 {
+    if layout >= Layout::V5 {
         style.extend(STYLE_5.lines());
     }
     if has_transcripts {
@@ -132,12 +132,12 @@ fn write_layout_1(page: &mut Html, selection: &Selection<'_>) {
 fn write_layout_2(page: &mut Html, selection: &Selection<'_>) {
     let scope = &selection.bundle.scope;
     page.is_plain = scope.person.is_some();
-    page.has_full_contents = selection.bundle.revision() >= Revision::V3;
+    page.has_full_contents = selection.bundle.layout() >= Layout::V3;
     if page.is_plain {
         person::write(page, selection);
     } else {
         let violations = Violation::all(selection);
-        if page.revision >= Revision::V5 {
+        if page.layout >= Layout::V5 {
             overview::write(page, selection, &violations);
         } else {
             front::write(page, selection, &violations);

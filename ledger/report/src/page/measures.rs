@@ -2,7 +2,7 @@
 
 use candor_ledger::time::Micros;
 use candor_records::findings::{Action, Kind, Step};
-use candor_records::view::Revision;
+use candor_records::layout::Layout;
 
 use crate::bundle::{Remark, Topic};
 use crate::cases::Selection;
@@ -12,11 +12,11 @@ pub(super) fn all(selection: &Selection<'_>) -> Vec<Remark> {
     let bundle = selection.bundle;
     let mut tests = bundle.unverified.remarks.clone();
     tests.retain(|remark| [Topic::Fairness, Topic::Drift].contains(&remark.topic));
-    if bundle.revision() < Revision::V4 || !bundle.scope.is_period() {
+    if bundle.layout() < Layout::V4 || !bundle.scope.is_period() {
         return tests;
     }
 
-    let is_layout_5 = bundle.revision() >= Revision::V5;
+    let is_layout_5 = bundle.layout() >= Layout::V5;
     for (model, entries) in &selection.lifecycles {
         let scope = &bundle.scope;
         let is_selected = scope.model.iter().all(|name| *name == model.name)

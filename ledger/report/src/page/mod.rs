@@ -1,5 +1,5 @@
-//! The page of a report, in every layout. A layout is a revision of the judging rules, and the
-//! page that shows their result.
+//! The page of a report, in every layout. Each layout names the revision of the judging rules
+//! whose result it shows.
 //!
 //! A released layout never changes and is never removed. New rules or wording need a new one;
 //! `src/tests.rs` guards that, and describes the steps.
@@ -40,7 +40,8 @@ pub(crate) use layouts::render;
 pub use person::has_reasons;
 pub(crate) use sections::{count, id, limits};
 pub use timeline_page::TimelinePage;
-pub use timelines::{case_html, evidence_file_name};
+pub(crate) use timelines::case_html;
+pub use timelines::evidence_file_name;
 pub(crate) use totals::{objections, sentence as totals_sentence};
 pub use transcript::{TRANSCRIPT_STYLE, TranscriptView};
 

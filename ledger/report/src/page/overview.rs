@@ -4,8 +4,8 @@
 //! No mandate or failure is left out to save room, so a troubled period can take a second sheet.
 
 use candor_ledger::entry::Entry;
+use candor_records::layout::Layout;
 use candor_records::mandate::Rating;
-use candor_records::view::Revision;
 
 use super::case_names::{is_hexadecimal, without_ids};
 use super::exceptions::Violation;
@@ -51,7 +51,7 @@ fn write_first_page(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
         write_own_case(page, selection);
     } else {
         let is_all_trials = selection.figures.cases == selection.figures.trials.cases;
-        if selection.figures.cases > 1 && !(is_all_trials && page.revision >= Revision::V6) {
+        if selection.figures.cases > 1 && !(is_all_trials && page.layout >= Layout::V6) {
             write_figures(page, selection);
         }
         section(page, "What was decided", |page| {
@@ -89,7 +89,7 @@ fn write_first_page(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
 }
 
 fn write_items(page: &mut Html, items: &[String]) {
-    if page.revision < Revision::V6 {
+    if page.layout < Layout::V6 {
         return page.list(items);
     }
     let items: Vec<_> = items.iter().map(|item| without_ids(item)).collect();
@@ -101,7 +101,7 @@ fn write_own_case(page: &mut Html, selection: &Selection<'_>) {
     for case in &selection.cases {
         if case.contents.transcript.is_some() {
             section(page, "What was said", |page| {
-                timelines::write_conversation(page, &case.contents, &case.entries, case.revision);
+                timelines::write_conversation(page, &case.contents, &case.entries, case.layout);
             });
         }
     }
@@ -121,7 +121,7 @@ pub(super) fn write_origin(page: &mut Html, selection: &Selection<'_>) {
 
     let describe = |entry: &Entry| {
         let when = day(selection.local(entry.time));
-        if page.revision >= Revision::V6 && entry.actor == DEFAULT_ACTOR {
+        if page.layout >= Layout::V6 && entry.actor == DEFAULT_ACTOR {
             format!("on {when}")
         } else {
             format!("on {when}, under the name {}", entry.actor)
@@ -143,7 +143,7 @@ fn write_figures(page: &mut Html, selection: &Selection<'_>) {
     let kept = selection.count(Rating::Yes);
     let broke = figures.violations.all;
     let mut cases = figures.cases;
-    if page.revision >= Revision::V6 {
+    if page.layout >= Layout::V6 {
         // As in the headline, which names those apart.
         cases = cases.saturating_sub(figures.trials.cases.saturating_add(figures.unanswered));
     }
@@ -183,7 +183,7 @@ fn write_results(page: &mut Html, selection: &Selection<'_>) {
     } else {
         let mut bars = results.top.clone();
         let mut cases = figures.decisions.cases;
-        if page.revision >= Revision::V6 {
+        if page.layout >= Layout::V6 {
             bars.clone_from(&figures.decisions.charted_results);
             cases = cases.saturating_sub(figures.unanswered);
         }
@@ -258,7 +258,7 @@ fn write_details(page: &mut Html, selection: &Selection<'_>) {
         if let Some(events) = &selection.totals {
             totals::write(page, selection, events);
         }
-        if page.revision >= Revision::V6 {
+        if page.layout >= Layout::V6 {
             let mut with_ids =
                 [gaps::in_report(selection), incidents::failures(selection)].concat();
             with_ids.retain(|item| is_hexadecimal(item));

@@ -1,11 +1,12 @@
 //! The opening of a report on a person: each decision with its reasons, in plain words.
 
 use candor_ledger::entry::Body;
+use candor_records::layout::Layout;
 use candor_records::mandate::{Question, Rating, ReviewState};
 use candor_records::review::{Review, ReviewAction};
 use candor_records::schema::{RecordKind, field};
 use candor_records::timeline::describe_content_under;
-use candor_records::view::{Record, Revision, value_text};
+use candor_records::view::{Record, value_text};
 
 use super::exceptions::{Violation, describe_findings};
 use super::html::Html;
@@ -19,7 +20,7 @@ const REASONS: [&str; 4] = ["explanation", "reason", "reasons", "rationale"];
 
 pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
     page.line("<div class=\"front\">");
-    if page.revision < Revision::V5 {
+    if page.layout < Layout::V5 {
         front::write_issuer(page, selection);
     }
     for case in selection.cases.iter().take(selection.detailed_max()) {
@@ -36,7 +37,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
         counted(selection.cases.len(), "case")
     );
     page.text("p", &about);
-    if page.revision >= Revision::V5 {
+    if page.layout >= Layout::V5 {
         overview::write_origin(page, selection);
     }
     for gap in gaps::in_report(selection) {
@@ -50,10 +51,10 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
 
 fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     let Some(record) = case.main_record() else {
-        return timelines::write_conversation(page, &case.contents, &case.entries, case.revision);
+        return timelines::write_conversation(page, &case.contents, &case.entries, case.layout);
     };
 
-    if case.revision >= Revision::V4
+    if case.layout >= Layout::V4
         && record.get(field::READER) == Some("data-subject")
         && case.records().all(|record| record.is_a(RecordKind::Access))
     {
@@ -62,7 +63,7 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
 
     // The reviews of a shared case may be withheld, so its ending is not known.
     let is_shared = selection.bundle.withheld.cases.contains(case.id);
-    let shows_ending = case.revision >= Revision::V3 && !is_shared;
+    let shows_ending = case.layout >= Layout::V3 && !is_shared;
 
     let when = day(case.local(record.occurred()));
     let heading = match case.shown_result() {
@@ -81,7 +82,7 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     let are_proved = contents.iter().all(|content| content.is_proved);
     let contents = contents.into_iter().flat_map(|content| {
         describe_content_under(
-            case.revision,
+            case.layout,
             &content.role,
             &content.media_type,
             &content.value.0,
@@ -90,7 +91,7 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     let is_reason = |(label, _): &(String, String)| REASONS.contains(&label.as_str());
     let (reasons, inputs): (Vec<_>, Vec<_>) = contents.partition(is_reason);
     let mut reasons: Vec<_> = reasons.into_iter().map(|(_, text)| text).collect();
-    if case.revision >= Revision::V4 {
+    if case.layout >= Layout::V4 {
         let outputs = inputs.iter().filter(|(label, _)| label == "output");
         reasons.extend(outputs.flat_map(|(_, text)| reasons_in_output(text)));
     }
@@ -113,7 +114,7 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     ];
     page.facts(facts.iter().map(|(label, value)| (*label, &**value)));
 
-    if is_shared && case.revision >= Revision::V4 {
+    if is_shared && case.layout >= Layout::V4 {
         page.text("p class=\"notice\"", timelines::SHOWN_IN_PART);
     } else if is_shared {
         let notice =
@@ -135,13 +136,13 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
             "The reasons are stored outside the log, so the check below does not cover them.";
         page.text("p class=\"quiet\"", remark);
     }
-    timelines::write_conversation(page, &case.contents, &case.entries, case.revision);
+    timelines::write_conversation(page, &case.contents, &case.entries, case.layout);
     timelines::write_download_link(page, selection, case);
 }
 
 /// Returns whether a content has reasons that a person's report would show.
 pub fn has_reasons(role: &str, media_type: &str, bytes: &[u8]) -> bool {
-    let parts = describe_content_under(Revision::default(), role, media_type, bytes);
+    let parts = describe_content_under(Layout::default(), role, media_type, bytes);
     parts.iter().any(|(label, text)| match label.as_str() {
         "output" => !reasons_in_output(text).is_empty(),
         label => REASONS.contains(&label) && !text.trim().is_empty(),
@@ -253,7 +254,7 @@ fn describe_reviews(case: &Case<'_>) -> String {
             .iter()
             .map(|review| (review.record, describe_review(review))),
     );
-    if case.revision >= Revision::V3 && case.review_state == Some(ReviewState::Awaiting) {
+    if case.layout >= Layout::V3 && case.review_state == Some(ReviewState::Awaiting) {
         text.push_str("\nA required review is missing.");
     }
     text
@@ -310,13 +311,13 @@ fn describe_verdict(case: &Case<'_>) -> String {
         _ if case.is_retracted => "The operator retracted it as wrongly imported.".to_owned(),
         Some(Rating::Yes) => format!("It kept to {terms}."),
         Some(Rating::AsStated) => format!("It kept to {terms}, but only as stated afterwards."),
-        _ if case.folded.is_trial() && case.revision >= Revision::V6 => {
+        _ if case.folded.is_trial() && case.layout >= Layout::V6 => {
             "It is labelled as a trial, which is counted apart from real use.".to_owned()
         }
         _ if case.folded.is_trial() => {
             "It is labelled as a trial that took no effect, and so is not checked.".to_owned()
         }
-        _ if case.has_withheld_approval && case.revision >= Revision::V5 => {
+        _ if case.has_withheld_approval && case.layout >= Layout::V5 => {
             "This file cannot show that, because it leaves out the model's approval and the roles \
              of staff."
                 .to_owned()

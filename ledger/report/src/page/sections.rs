@@ -1,14 +1,15 @@
 //! The sections of layout 1, most of which are the annex of layout 2. A verifier compares
-//! every byte, so each difference between the layouts depends on the bundle's revision.
+//! every byte, so each difference between the layouts depends on the bundle's layout.
 
 use std::fmt;
 
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::internal::caveat::Caveat;
+use candor_records::layout::Layout;
 use candor_records::mandate::{Answer, Question, Rating, ReviewState};
 use candor_records::schema::{Json, field};
 use candor_records::timeline::{Capture, capture, seconds};
-use candor_records::view::{Revision, value_text};
+use candor_records::view::value_text;
 
 use super::exceptions::note_further_cases;
 use super::html::{Badge, Html, Text, cell};
@@ -25,7 +26,7 @@ pub(crate) fn id(data: &str) -> String {
 }
 
 fn is_layout_1(selection: &Selection<'_>) -> bool {
-    selection.bundle.revision() == Revision::V1
+    selection.bundle.layout() == Layout::V1
 }
 
 /// Returns the number of records in the cases that were captured in this way.
@@ -43,7 +44,7 @@ pub(crate) fn limits(selection: &Selection<'_>) -> Vec<String> {
     let Bundle {
         scope, unverified, ..
     } = selection.bundle;
-    let proves_contents = selection.bundle.revision() >= Revision::V4;
+    let proves_contents = selection.bundle.layout() >= Layout::V4;
     let has_receipt = selection.bundle.issued.is_some();
     let has_stated_sections = !unverified.tables.is_empty()
         || !unverified.laws.is_empty()
@@ -152,7 +153,7 @@ pub(super) fn write_summary(page: &mut Html, selection: &Selection<'_>) {
     }
 
     let mut ratings = Rating::ALL.to_vec();
-    if selection.bundle.revision() >= Revision::V4 {
+    if selection.bundle.layout() >= Layout::V4 {
         ratings.push(Rating::NotRequired);
     }
     ratings.retain(|rating| !(rating.is_as_stated() && is_layout_1(selection)));
@@ -237,7 +238,7 @@ fn write_violations(page: &mut Html, cases: &[Case<'_>]) {
 }
 
 pub(super) fn write_case_list(page: &mut Html, selection: &Selection<'_>) {
-    let has_review_column = selection.bundle.revision() >= Revision::V3;
+    let has_review_column = selection.bundle.layout() >= Layout::V3;
     let rows = selection.cases.iter().zip(1..).map(|(case, number)| {
         let record = case.main_record();
         let name_cell = |field| {
@@ -324,7 +325,7 @@ pub(super) fn write_annexes(page: &mut Html, bundle: &Bundle) {
             page.stated()
         ));
         page.text("p class=\"quiet\"", remark);
-        let is_folded = bundle.revision() != Revision::V1 && class == "unverified";
+        let is_folded = bundle.layout() != Layout::V1 && class == "unverified";
         page.folded(is_folded.then_some("Show the tables"), |page| {
             for table in tables {
                 write_annex_table(page, table);
@@ -362,7 +363,7 @@ fn write_annex_table(page: &mut Html, table: &Table) {
 
 /// A page names this flag even if it has no receipt, since whoever removes one renders the page again.
 pub(super) fn required_flag(bundle: &Bundle) -> &'static str {
-    if bundle.revision() >= Revision::V5 {
+    if bundle.layout() >= Layout::V5 {
         " --require issued"
     } else {
         ""
@@ -370,7 +371,7 @@ pub(super) fn required_flag(bundle: &Bundle) -> &'static str {
 }
 
 pub(super) fn write_verification(page: &mut Html, selection: &Selection<'_>, id: &str) {
-    let completeness = if selection.adds_up() && selection.bundle.revision() < Revision::V4 {
+    let completeness = if selection.adds_up() && selection.bundle.layout() < Layout::V4 {
         "the list of cases is complete, and that "
     } else {
         ""

@@ -9,10 +9,10 @@ use candor_ledger::entry::{Body, Entry, Subject, tenant};
 use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::internal::{ContentsExt as _, base64, parse_base64};
 use candor_ledger::verify::{Fault, Finding};
+use candor_records::layout::Layout;
 use candor_records::mandate::Approvals;
 use candor_records::names;
 use candor_records::timeline::Timeline;
-use candor_records::view::Revision;
 use serde::{Deserialize, Serialize};
 
 use super::find_edit;
@@ -130,19 +130,14 @@ impl TimelinePage {
         let proved = Contents::open(&file.contents, |seq| by_seq.get(&seq).copied())?;
 
         let mut timeline = Timeline::default();
-        timeline.revision = match self.layout {
-            FIRST_LAYOUT => Revision::V4,
-            5 => Revision::V5,
-            6 => Revision::V6,
-            _ => Revision::V7,
-        };
+        timeline.layout = Layout::numbered(self.layout);
         timeline.entries = entries.iter().collect();
         let contents = CaseContents::new(&timeline.entries, &proved, self.texts.clone());
 
         let name = subject_name(first);
         let mut page = start_page(
             &format!("Timeline of {name}"),
-            timeline.revision,
+            timeline.layout,
             contents.transcript.is_some(),
         );
         page.has_full_contents = true;
@@ -152,7 +147,7 @@ impl TimelinePage {
         );
         page.text("p class=\"quiet\"", &source);
         // The models' mandates are not proved here, so the result goes by the labels alone.
-        let approvals = Approvals::under(timeline.revision);
+        let approvals = Approvals::under(timeline.layout.judge());
         match Ending::new(&timeline.entries, Some(&approvals)) {
             Some(ending) if ending.missing > 0 => {
                 page.text("p class=\"notice\"", "This is only an extract.");
@@ -162,12 +157,12 @@ impl TimelinePage {
         }
 
         page.text("h2", "What was recorded");
-        write_conversation(&mut page, &contents, &timeline.entries, timeline.revision);
+        write_conversation(&mut page, &contents, &timeline.entries, timeline.layout);
         let missing = write_chapters(&mut page, &timeline, "h3", |seq| {
             contents.outside_transcript(seq)
         });
         write_not_evidenced(&mut page, &missing, "h3");
-        self.write_related(&mut page, timeline.revision);
+        self.write_related(&mut page, timeline.layout);
         write_how_to_check(&mut page, file, &evidence_file_name(&name, Some(first.seq)));
 
         let data = serde_json::to_string(self).expect("invariant: all keys are strings");
@@ -177,7 +172,7 @@ impl TimelinePage {
         Ok((page.markup, contents.counts()))
     }
 
-    fn write_related(&self, page: &mut Html, revision: Revision) {
+    fn write_related(&self, page: &mut Html, layout: Layout) {
         if self.remarks.is_empty() && self.related.is_empty() {
             return;
         }
@@ -195,7 +190,7 @@ impl TimelinePage {
             .filter_map(|line| Entry::parse(line.as_bytes()).ok())
             .collect();
         let mut timeline = Timeline::default();
-        timeline.revision = revision;
+        timeline.layout = layout;
         (timeline.models, timeline.results) = entries.iter().partition(|entry| {
             matches!(entry.body, Body::RecordAdd(_)) || matches!(entry.subject, Subject::Model(_))
         });

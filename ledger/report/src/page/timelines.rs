@@ -6,10 +6,10 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::base64;
 use candor_ledger::rules::roles::{Role, RoleEntry, Roles};
+use candor_records::layout::Layout;
 use candor_records::mandate::{Judgement, Question, Vocabulary};
 use candor_records::timeline::{Step, Timeline, describe_content_under, missing_chapters, seconds};
 use candor_records::transcript::{Captions, Transcript};
-use candor_records::view::Revision;
 
 use super::html::{Badge, Html, Text, cell};
 use super::transcript::{TranscriptView, download_attributes};
@@ -95,7 +95,7 @@ fn write_case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     let bundle = selection.bundle;
     page.text("h2", &format!("Case {}", case.id));
     let is_shared = bundle.withheld.cases.contains(case.id);
-    if is_shared && case.revision >= Revision::V4 {
+    if is_shared && case.layout >= Layout::V4 {
         page.text("p class=\"notice\"", SHOWN_IN_PART);
     } else if is_shared {
         page.line(
@@ -106,11 +106,11 @@ fn write_case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
 
     // A report on a person or on one case has it on its first pages.
     if !page.is_plain && !selection.leads_with_its_case() {
-        write_conversation(page, &case.contents, &case.entries, case.revision);
+        write_conversation(page, &case.contents, &case.entries, case.layout);
     }
 
     let mut timeline = Timeline::default();
-    timeline.revision = bundle.revision();
+    timeline.layout = bundle.layout();
     timeline.entries.clone_from(&case.entries);
     timeline.results.clone_from(&case.results);
     let missing = write_chapters(page, &timeline, "h3", |seq| {
@@ -128,7 +128,7 @@ fn write_case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     } else if let Some(judgement) = &case.trial_judgement {
         page.text("h3", "Was this trial within what was approved?");
         write_judgement(page, judgement);
-    } else if case.has_withheld_approval && case.revision >= Revision::V5 {
+    } else if case.has_withheld_approval && case.layout >= Layout::V5 {
         page.line(
             "<p>The model's approval and the roles of staff are left out, so this file cannot show \
              the answer. The console's own answer is under &quot;Further figures&quot;.</p>",
@@ -149,7 +149,7 @@ pub(super) fn write_conversation(
     page: &mut Html,
     contents: &CaseContents,
     entries: &[&Entry],
-    revision: Revision,
+    layout: Layout,
 ) {
     let Some(transcript) = &contents.transcript else {
         return;
@@ -158,7 +158,7 @@ pub(super) fn write_conversation(
         let mut own = contents.by_record.get(&seq)?.iter();
         Some(&*own.find(|content| content.role == role)?.value.0)
     };
-    if revision < Revision::V4 {
+    if layout < Layout::V4 {
         page.line(format_args!("<h3>Conversation {}</h3>", page.stated()));
         return write_transcript(page, transcript, entries, raw, NOT_IN_FILE);
     }
@@ -171,7 +171,7 @@ pub(super) fn write_conversation(
         } else {
             "Not verified".to_owned()
         };
-        let party = if revision >= Revision::V6 {
+        let party = if layout >= Layout::V6 {
             "operator"
         } else {
             "sender"
@@ -204,7 +204,7 @@ fn write_transcript<'c>(
     };
     TranscriptView::new(
         transcript,
-        Captions::under(page.revision, entries),
+        Captions::under(page.layout, entries),
         str::to_owned,
         &link,
     )
@@ -230,7 +230,7 @@ pub(super) fn write_download_link(page: &mut Html, selection: &Selection<'_>, ca
 }
 
 /// Renders a conversation and its timeline, for a page that is no report.
-pub fn case_html(timeline: &Timeline<'_>, transcript: &Transcript) -> String {
+pub(crate) fn case_html(timeline: &Timeline<'_>, transcript: &Transcript) -> String {
     let mut page = Html::default();
     if !transcript.turns.is_empty() {
         page.text("h2", "Conversation");
@@ -265,13 +265,13 @@ pub(super) fn write_chapters<'c>(
         page.text(heading_tag, chapter.heading);
         for step in &chapter.steps {
             // A review that a decision states is a second step of the same entry.
-            let is_repeated = !seen.insert(step.seq) && timeline.revision >= Revision::V3;
+            let is_repeated = !seen.insert(step.seq) && timeline.layout >= Layout::V3;
             let contents = if is_repeated {
                 Vec::new()
             } else {
                 contents(step.seq)
             };
-            write_step(page, step, &contents, timeline.revision);
+            write_step(page, step, &contents, timeline.layout);
         }
     }
     missing_chapters(&chapters)
@@ -284,7 +284,7 @@ pub(super) fn write_not_evidenced(page: &mut Html, missing: &[&str], heading_tag
     }
 }
 
-fn write_step(page: &mut Html, step: &Step, contents: &[&Content], revision: Revision) {
+fn write_step(page: &mut Html, step: &Step, contents: &[&Content], layout: Layout) {
     let depth = step.depth.min(DEPTH_MAX);
     page.line(format_args!("<div class=\"step\" data-depth=\"{depth}\">"));
     let headline = display_text(page, &step.headline);
@@ -308,12 +308,7 @@ fn write_step(page: &mut Html, step: &Step, contents: &[&Content], revision: Rev
             ));
         }
         let describe = |content: &&Content| {
-            describe_content_under(
-                revision,
-                &content.role,
-                &content.media_type,
-                &content.value.0,
-            )
+            describe_content_under(layout, &content.role, &content.media_type, &content.value.0)
         };
         let described: Vec<_> = contents.iter().flat_map(describe).collect();
         write_contents(page, &described);
@@ -410,7 +405,7 @@ fn write_judgement(page: &mut Html, judgement: &Judgement) {
 /// Lists the events of the models, which the judgements cite by entry.
 pub(super) fn write_approvals(page: &mut Html, selection: &Selection<'_>) {
     let mut timeline = Timeline::default();
-    timeline.revision = selection.bundle.revision();
+    timeline.layout = selection.bundle.layout();
     timeline.models = selection.lifecycles.values().flatten().copied().collect();
     let others = selection.other_versions.values().flatten().copied();
     timeline
@@ -445,12 +440,12 @@ pub(super) fn write_approvals(page: &mut Html, selection: &Selection<'_>) {
     }
     write_roles(page, selection, &roles);
 
-    let is_folded = selection.bundle.revision() != Revision::V1;
+    let is_folded = selection.bundle.layout() != Layout::V1;
     page.folded(
         is_folded.then_some("Show the history of the models"),
         |page| {
             for step in chapters.iter().flat_map(|chapter| &chapter.steps) {
-                write_step(page, step, &[], selection.bundle.revision());
+                write_step(page, step, &[], selection.bundle.layout());
             }
         },
     );

@@ -92,11 +92,6 @@ impl<'a> EventCounter<'a> {
         self.categorised.extend(labels.categorised_sorts());
     }
 
-    /// Adds the [writers](Labels::writers) of the records that [`Self::add`] does not get.
-    pub fn add_writers(&mut self, writers: BTreeSet<String>) {
-        self.writers.extend(writers);
-    }
-
     /// Returns the counts, and the cases to judge for [`EventCounts::breaches`]. `steps` are those
     /// of all findings, in the ledger's order.
     pub fn finish(self, steps: &[Step], approvals: &Approvals) -> (EventCounts, BTreeSet<String>) {

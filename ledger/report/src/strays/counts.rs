@@ -142,7 +142,7 @@ impl EventTotals {
     }
 
     /// Returns whether nothing suggests that the report leaves out a case of its scope.
-    pub fn adds_up(&self) -> bool {
+    pub(crate) fn adds_up(&self) -> bool {
         self.is_counted && self.unplaced == 0 && self.breaches == 0 && !self.is_overstated
     }
 

@@ -30,7 +30,7 @@ use crate::verdict::{OUTDATED_COUNTS_SEPARATOR, Verification};
 const RESULT_CHARS_MAX: usize = 140;
 
 /// Summarises the verdict on evidence. `kind` names the file, such as "this receipt".
-pub fn of_evidence(
+pub(crate) fn of_evidence(
     (kind, evidence): (&str, &Evidence),
     report: &Report,
     outside: &OutsideReport,

@@ -14,7 +14,8 @@ mod verdict;
 mod vouching;
 
 pub use age::{Age, FUTURE_TOLERANCE_MS};
-pub use files::{of_evidence, of_index, of_report};
+pub(crate) use files::of_evidence;
+pub use files::{of_index, of_report};
 pub use question::StatedQuestion;
-pub use verdict::{Basis, LINES_MAX, Summary};
+pub use verdict::{Basis, Summary};
 pub use vouching::reworded;

@@ -7,7 +7,8 @@ use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding, Outcome};
 
 use super::layout::brief;
-use super::{Age, Basis, LINES_MAX, Summary};
+use super::verdict::LINES_MAX;
+use super::{Age, Basis, Summary};
 
 fn summary(findings: &[Finding], caveats: &[String]) -> Summary {
     let outside = OutsideReport::default();

@@ -18,7 +18,7 @@ use crate::ending::Ending;
 
 /// The greatest number of lines in a summary, with the outcome. A report has one more on its cases,
 /// and a page without a receipt one more that says so.
-pub const LINES_MAX: usize = 8;
+pub(crate) const LINES_MAX: usize = 8;
 
 /// The lines of every success: question, answer, who vouches, age and outcome.
 const FIXED_LINES: usize = 5;

@@ -290,7 +290,7 @@ pub(super) fn loans() -> Scope {
 fn totals(bundle: &Bundle) -> EventTotals {
     let entries = Entries::from_bundle(bundle).unwrap();
     let selection = Selection::new(bundle, &entries).unwrap();
-    judge_cases(selection, bundle.revision()).totals.unwrap()
+    judge_cases(selection, bundle.layout()).totals.unwrap()
 }
 
 /// Changes to a decision, each with the reason why a report on [`loans`] must count it, if it must.

@@ -11,7 +11,7 @@ use crate::api::principal::{Principal, Right};
 use crate::error::{ApiError, ErrorCode};
 
 /// The header that marks a forwarded call, which is never forwarded again.
-pub const FORWARDED: &str = "candor-forwarded";
+pub(crate) const FORWARDED: &str = "candor-forwarded";
 /// The bearer token's header.
 pub const AUTHORIZATION: &str = "authorization";
 /// gRPC's own deadline header: at most 8 digits and a unit.

@@ -138,7 +138,7 @@ impl Alarm {
 
 impl<E: Env> Api<E> {
     /// Returns the reasons why this node is not ready to serve. Empty if it is ready.
-    pub fn readiness_alarms(&self) -> Vec<String> {
+    pub(crate) fn readiness_alarms(&self) -> Vec<String> {
         self.alarms()
             .into_iter()
             .filter(Alarm::blocks_readiness)

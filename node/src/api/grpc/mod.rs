@@ -196,7 +196,7 @@ impl<E: Env> Api<E> {
     ///
     /// # Errors
     /// `NO_LEADER`, as for a partitioned node, so that the client tries another one.
-    pub fn require_membership(&self) -> Result<(), ApiError> {
+    pub(crate) fn require_membership(&self) -> Result<(), ApiError> {
         match self.stale_data_alarm() {
             Some(alarm) => Err(ApiError::new(ErrorCode::NoLeader, alarm.message)),
             None => Ok(()),
@@ -428,7 +428,7 @@ impl<E: Env> Api<E> {
     }
 
     /// Counts and logs an error returned to a caller, over gRPC or HTTP.
-    pub fn record_error(&self, error: &ApiError) {
+    pub(crate) fn record_error(&self, error: &ApiError) {
         tracing::debug!(code = error.code.as_str(), field = error.field, "refused");
         self.cluster
             .metrics

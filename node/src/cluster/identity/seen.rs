@@ -19,7 +19,7 @@ const ANY_PEER: u64 = 0;
 
 /// The boot ids that peers may remember, by node ID.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
-pub struct SeenBoots(BTreeMap<u64, PeerBootIds>);
+pub(crate) struct SeenBoots(BTreeMap<u64, PeerBootIds>);
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 struct PeerBootIds {
@@ -31,7 +31,7 @@ struct PeerBootIds {
 
 impl SeenBoots {
     /// Reads the file; `None` if it is missing or damaged.
-    pub fn load(disk: &impl Disk) -> Option<Self> {
+    pub(crate) fn load(disk: &impl Disk) -> Option<Self> {
         serde_json::from_slice(&disk.read(PATH).ok()??).ok()
     }
 
@@ -45,7 +45,7 @@ impl SeenBoots {
     }
 
     /// Records that a peer was sent this start's ID, and whether it confirmed it.
-    pub fn note(&mut self, disk: &impl Disk, peer: u64, boot_id: &str, is_confirmed: bool) {
+    pub(crate) fn note(&mut self, disk: &impl Disk, peer: u64, boot_id: &str, is_confirmed: bool) {
         let seen = self.0.entry(peer).or_default();
         let slot = if is_confirmed {
             &mut seen.confirmed

@@ -20,7 +20,7 @@ const UNTRUSTED_CLOCK_MAX: Duration = Duration::from_secs(2);
 
 /// Polls the peers' clocks and evaluates this node's. A leader with an untrusted clock transfers
 /// leadership.
-pub async fn watch_clocks<E: Env>(
+pub(crate) async fn watch_clocks<E: Env>(
     cluster: Arc<Cluster<E>>,
     view: watch::Sender<ClockView>,
     stopping: watch::Receiver<bool>,

@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const TRANSFER_COOLDOWN: Duration = Duration::from_mins(1);
 
 /// Publishes the disk's condition and transfers leadership if needed, until the node drains.
-pub async fn watch_storage<E: Env>(
+pub(crate) async fn watch_storage<E: Env>(
     cluster: Arc<Cluster<E>>,
     limits: LimitsSection,
     storage: watch::Sender<StorageHealth>,

@@ -30,7 +30,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Logs damage and key mismatches as they are found, and suspends the roles that they affect, until
 /// the node drains.
-pub async fn watch_integrity<E: Env>(
+pub(crate) async fn watch_integrity<E: Env>(
     cluster: Arc<Cluster<E>>,
     mut stopping: watch::Receiver<bool>,
 ) {

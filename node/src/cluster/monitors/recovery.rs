@@ -48,7 +48,7 @@ impl RemovedMembers {
 
 /// Once this node leads, records the removed members and applies the remaining steps of a restore.
 /// Returns when that is done or the node drains.
-pub async fn finish_recovery<E: Env>(
+pub(crate) async fn finish_recovery<E: Env>(
     cluster: Arc<Cluster<E>>,
     redo: Option<Redo>,
     mut stopping: watch::Receiver<bool>,

@@ -18,7 +18,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// A removal is permanent, so nothing is ever undone. After a restart, the node learns of it again
 /// from the first peer that responds.
-pub async fn watch_removal<E: Env>(cluster: Arc<Cluster<E>>, mut stopping: watch::Receiver<bool>) {
+pub(crate) async fn watch_removal<E: Env>(
+    cluster: Arc<Cluster<E>>,
+    mut stopping: watch::Receiver<bool>,
+) {
     let own = &cluster.own;
     let mut removed = own.introductions.removed();
     while !*removed.borrow_and_update() {

@@ -12,7 +12,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl<E: Env> Peers<E> {
     /// Asks whether a peer could lead now. Returns `None` if it is unreachable.
-    pub async fn can_lead(&self, node: u64) -> Option<bool> {
+    pub(crate) async fn can_lead(&self, node: u64) -> Option<bool> {
         self.query_capabilities(node)
             .await
             .map(|response| !response.cannot_lead)

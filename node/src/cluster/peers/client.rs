@@ -135,7 +135,7 @@ impl<E: Env> Peers<E> {
     }
 
     /// Replaces the known peer addresses.
-    pub fn set_addresses(&self, addresses: BTreeMap<u64, String>) {
+    pub(crate) fn set_addresses(&self, addresses: BTreeMap<u64, String>) {
         self.reports().retain(|node| addresses.contains_key(&node));
         *self.shared.addresses.lock() = addresses;
     }
@@ -146,7 +146,7 @@ impl<E: Env> Peers<E> {
     }
 
     /// Returns the configured address override for a node, if any.
-    pub fn address_override(&self, node: u64) -> Option<&str> {
+    pub(crate) fn address_override(&self, node: u64) -> Option<&str> {
         self.shared.route.moved.get(&node).map(String::as_str)
     }
 

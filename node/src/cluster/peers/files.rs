@@ -31,7 +31,7 @@ const VALUE_BYTES: usize = 8 << 20;
 /// Maximum number of values in one request.
 pub const VALUES_MAX: usize = 1_024;
 /// Maximum number of checkpoint sizes in one response.
-pub const SIZES_MAX: usize = 65_536;
+pub(crate) const SIZES_MAX: usize = 65_536;
 
 /// A page of entries from a peer, not yet verified.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use crate::env::Env;
 impl<E: Env> Peers<E> {
     /// Tries one node after another and stores the values that match their hashes. Returns the keys
     /// that no node had.
-    pub async fn fetch_missing_values(
+    pub(crate) async fn fetch_missing_values(
         &self,
         nodes: &[u64],
         mut missing: Vec<ValueKey>,

@@ -17,9 +17,9 @@ mod sessions;
 
 pub use admission::ClaimedMember;
 pub use client::{Peers, Route, Source};
-pub use files::{FETCH_TIMEOUT, PAGE_BYTES, Page, SIZES_MAX, VALUES_MAX, ValueKey};
+pub use files::{FETCH_TIMEOUT, PAGE_BYTES, Page, VALUES_MAX, ValueKey};
 pub use reports::Reports;
-pub use service::PeerApi;
+pub(crate) use service::PeerApi;
 pub(crate) use sessions::reject_client;
 pub use sessions::{PeerHandler, Settled};
 
@@ -46,7 +46,7 @@ pub const PROTOCOL: u32 = 1;
 /// Largest message between nodes: the largest command and its framing.
 pub const MESSAGE_LEN_MAX: usize = 18 << 20;
 /// The HTTP/2 flow control window of one call. A connection's window is twice as large.
-pub const WINDOW: u32 = 4 << 20;
+pub(crate) const WINDOW: u32 = 4 << 20;
 
 /// What this node is to others: its identity, its log keys, and its record of its peers, which
 /// handshakes use.
@@ -136,7 +136,7 @@ impl<E: Env> HandshakeState<E> {
     }
 
     /// Records that this node has been removed, according to the local ledger or a peer's.
-    pub fn mark_removed(&self) {
+    pub(crate) fn mark_removed(&self) {
         let is_new = |removed: &mut bool| !std::mem::replace(removed, true);
         self.removed.send_if_modified(is_new);
     }
@@ -169,7 +169,7 @@ impl<E: Env> HandshakeState<E> {
 
     /// Durably records what the peers have acknowledged. Called at each marker. Only committed
     /// entries count, because an acknowledged tail beyond them may still be replaced.
-    pub fn record_acknowledged(&self, status: &Status) {
+    pub(crate) fn record_acknowledged(&self, status: &Status) {
         let Some(committed) = status.committed else {
             return;
         };
@@ -222,7 +222,7 @@ impl<E: Env> HandshakeState<E> {
     ///
     /// # Errors
     /// [`HelloRefused::Protocol`] or [`HelloRefused::Foreign`].
-    pub fn check_cluster(&self, hello: &Hello) -> Result<(), HelloRefused> {
+    pub(crate) fn check_cluster(&self, hello: &Hello) -> Result<(), HelloRefused> {
         if hello.protocol != PROTOCOL {
             return Err(HelloRefused::Protocol {
                 found: hello.protocol,
@@ -296,6 +296,6 @@ pub fn addresses(text: &str) -> (&str, &str) {
 }
 
 /// Joins two addresses for the membership. The inverse of [`addresses`].
-pub fn address_text(peer: &str, client: &str) -> String {
+pub(crate) fn address_text(peer: &str, client: &str) -> String {
     format!("{peer} {client}")
 }

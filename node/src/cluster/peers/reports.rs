@@ -19,7 +19,7 @@ pub struct Reports {
 
 impl Reports {
     /// Returns the addresses that other members report for this member.
-    pub fn addresses_of(&self, node: u64) -> Vec<String> {
+    pub(crate) fn addresses_of(&self, node: u64) -> Vec<String> {
         self.responses
             .lock()
             .values()
@@ -30,7 +30,7 @@ impl Reports {
     }
 
     /// The digests of the token files of the peers that report one.
-    pub fn tokens_digests(&self) -> BTreeMap<u64, Bytes> {
+    pub(crate) fn tokens_digests(&self) -> BTreeMap<u64, Bytes> {
         self.responses
             .lock()
             .iter()

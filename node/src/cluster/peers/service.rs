@@ -28,7 +28,7 @@ use crate::data::store::LedgerReader;
 use crate::env::Env;
 
 /// The peer service. It checks sessions and passes requests to a [`PeerHandler`].
-pub struct PeerApi<E: Env, H> {
+pub(crate) struct PeerApi<E: Env, H> {
     env: E,
     own: Arc<HandshakeState<E>>,
     reader: LedgerReader<E::Disk>,
@@ -38,7 +38,7 @@ pub struct PeerApi<E: Env, H> {
 
 impl<E: Env, H: PeerHandler> PeerApi<E, H> {
     /// Creates the service with no open sessions. Append streams end once `stopping` is true.
-    pub fn new(
+    pub(crate) fn new(
         env: E,
         own: Arc<HandshakeState<E>>,
         node: Arc<H>,

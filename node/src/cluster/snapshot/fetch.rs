@@ -94,7 +94,7 @@ impl<E: Env> Sources for Peers<E> {
 }
 
 /// The background task that fetches offered snapshots until one is complete.
-pub struct Fetcher<E: Env, S> {
+pub(crate) struct Fetcher<E: Env, S> {
     /// The node's environment.
     pub env: E,
     /// This node's ID.
@@ -113,7 +113,7 @@ pub struct Fetcher<E: Env, S> {
 pub type RosterProvider = Box<dyn Fn() -> Option<Roster> + Send + Sync>;
 
 /// Builds the roster from the operator's genesis and the node's own ledger.
-pub fn roster_provider<D: Disk>(
+pub(crate) fn roster_provider<D: Disk>(
     genesis: watch::Receiver<Option<Arc<Genesis>>>,
     ledger: Replica<D>,
 ) -> RosterProvider {
@@ -178,7 +178,7 @@ impl From<std::io::Error> for Abort {
 
 impl<E: Env, S: Sources> Fetcher<E, S> {
     /// Runs until a snapshot is complete or the node stops.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         let mut offers = self.shelf.offers();
         let mut awaited = None;
         loop {

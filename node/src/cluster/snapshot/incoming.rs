@@ -183,7 +183,7 @@ impl<D: Disk> Incoming<D> {
     }
 
     /// Returns the size and root that appending these entries would give, without storing them.
-    pub fn root_after(&self, entries: &[Bytes]) -> (TreeSize, NodeHash) {
+    pub(crate) fn root_after(&self, entries: &[Bytes]) -> (TreeSize, NodeHash) {
         let mut frontier = self.frontier.clone();
         frontier.extend(leaves_of(entries));
         (frontier.size(), frontier.root())
@@ -202,7 +202,7 @@ impl<D: Disk> Incoming<D> {
     }
 
     /// Returns the staged administrative entries, in order.
-    pub fn admin_entries(&self) -> &[Entry] {
+    pub(crate) fn admin_entries(&self) -> &[Entry] {
         &self.admin_entries
     }
 
@@ -217,7 +217,7 @@ impl<D: Disk> Incoming<D> {
     }
 
     /// Stages a note.
-    pub fn put_note(&self, size: TreeSize, text: &str) -> io::Result<()> {
+    pub(crate) fn put_note(&self, size: TreeSize, text: &str) -> io::Result<()> {
         let file = self.disk.open(&note_path(size), OpenMode::Create)?;
         file.set_len(0)?;
         file.write_all_at(text.as_bytes(), 0)?;

@@ -20,7 +20,7 @@ use crate::env::{Disk, Env, MODE_PUBLIC};
 ///
 /// # Errors
 /// If the disk fails. Staged data that does not match the checkpoint is discarded without an error.
-pub fn apply_staged<D: Disk>(
+pub(crate) fn apply_staged<D: Disk>(
     disk: &D,
     opened: OpenedLedger<D>,
 ) -> Result<(OpenedLedger<D>, Option<Manifest>), StoreError> {

@@ -47,7 +47,7 @@ pub(crate) async fn shorten<E: Env>(cluster: &Cluster<E>) {
 }
 
 /// The background task that purges the Raft log.
-pub struct Purger<E: Env> {
+pub(crate) struct Purger<E: Env> {
     /// Provides Raft, which alone may drop entries, its log, and the available snapshots.
     pub cluster: Arc<Cluster<E>>,
     /// The purge interval and the catch-up retention limit.
@@ -96,7 +96,7 @@ impl Schedule {
 
 impl<E: Env> Purger<E> {
     /// Runs on its own lane until the node drains.
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let log_bytes = self.cluster.log.wal.size_bytes().unwrap_or_default();
         let mut schedule = Schedule::new(self.limits.purge_bytes, log_bytes);
         let mut erased = ErasurePurge::default();

@@ -38,7 +38,7 @@ pub enum NoteError {
 
 impl Roster {
     /// Creates the roster from the genesis that the operator gave this node.
-    pub fn from_genesis(genesis: &Genesis) -> Self {
+    pub(crate) fn from_genesis(genesis: &Genesis) -> Self {
         let keys = genesis.keys.key_set(&genesis.origin).ok().map(Arc::new);
         let members = genesis.members.iter();
         Self {
@@ -105,7 +105,7 @@ impl Roster {
     }
 
     /// Verifies a note's three log signatures and requires cosignatures from a majority.
-    pub fn verify_quorum(&self, text: &str) -> Result<Checkpoint, NoteError> {
+    pub(crate) fn verify_quorum(&self, text: &str) -> Result<Checkpoint, NoteError> {
         let (checkpoint, have) = self.verify_signatures(text)?;
         let members = self.members.len();
         if have < majority(members) {

@@ -37,7 +37,7 @@ const SLOW_RETRY_DELAY: Duration = Duration::from_mins(10);
 const ENDED_ROUNDS: u32 = 3;
 
 /// The background task that fetches the values of results and of records.
-pub struct ValueFetcher<E: Env> {
+pub(crate) struct ValueFetcher<E: Env> {
     /// Provides the members and the local ledger.
     pub cluster: Arc<Cluster<E>>,
     /// Stores the fetched values.
@@ -46,7 +46,7 @@ pub struct ValueFetcher<E: Env> {
 
 impl<E: Env> ValueFetcher<E> {
     /// Runs until every value is present, if an installation requested it.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         if !matches!(self.cluster.env.disk().stat(WANTED), Ok(Some(_))) {
             return;
         }

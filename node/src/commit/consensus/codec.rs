@@ -38,23 +38,23 @@ use super::types::{
 
 /// The maximum command length: twice the default value limit (8 MiB), so that one value of the
 /// largest size fits together with a full batch of small operations.
-pub const COMMAND_LEN_MAX: usize = 16 << 20;
+pub(crate) const COMMAND_LEN_MAX: usize = 16 << 20;
 
 /// The maximum peer address length: a DNS name (253) plus `:65535` (6), rounded up.
-pub const ADDRESS_LEN_MAX: usize = 260;
+pub(crate) const ADDRESS_LEN_MAX: usize = 260;
 
 /// The maximum number of members, including learners. Clusters are meant to have 3 to 7.
 pub const MEMBERS_MAX: usize = 64;
 
 /// The maximum number of entries in one append. openraft is configured with the same number.
-pub const APPEND_ENTRIES_MAX: u64 = 1024;
+pub(crate) const APPEND_ENTRIES_MAX: u64 = 1024;
 
 /// The maximum bytes of entries in one append. A longer entry is sent on its own.
-pub const APPEND_BYTES_MAX: u64 = 2 << 20;
+pub(crate) const APPEND_BYTES_MAX: u64 = 2 << 20;
 
 /// The maximum length of a peer message: one entry of the largest size, plus the framing of a full
 /// append (under 128 fixed bytes and 4 bytes per entry) rounded up to 64 KiB.
-pub const PEER_MESSAGE_LEN_MAX: usize = ENTRY_LEN_MAX + (64 << 10);
+pub(crate) const PEER_MESSAGE_LEN_MAX: usize = ENTRY_LEN_MAX + (64 << 10);
 
 /// An entry is a 26-byte header plus a command or a (shorter) membership.
 const ENTRY_LEN_MAX: usize = COMMAND_LEN_MAX + ENTRY_HEADER_LEN;

@@ -32,18 +32,18 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use self::codec::AppendResponse;
-pub use self::codec::{
-    ADDRESS_LEN_MAX, APPEND_BYTES_MAX, APPEND_ENTRIES_MAX, COMMAND_LEN_MAX, CodecError,
-    MEMBERS_MAX, PEER_MESSAGE_LEN_MAX,
+pub(crate) use self::codec::{
+    ADDRESS_LEN_MAX, APPEND_ENTRIES_MAX, COMMAND_LEN_MAX, PEER_MESSAGE_LEN_MAX,
 };
+pub use self::codec::{CodecError, MEMBERS_MAX};
 pub use self::error::{ChangeError, HandleError, ProposeError, StartError};
 use self::error::{change_error, not_leader};
 pub use self::inspector::{Inspection, Inspector};
 use self::log_store::{LogStore, invalid_data};
 use self::network::LinkFactory;
-pub use self::network::{APPEND_STALL_MAX, PeerError, PeerTransport, RaftCall, SNAPSHOT_STALL_MAX};
+pub use self::network::{PeerError, PeerTransport, RaftCall};
 use self::observer::{Observer, failure, status};
-pub use self::single_member::force_single_member;
+pub(crate) use self::single_member::force_single_member;
 use self::state_machine::RaftMachine;
 pub use self::types::{
     Failure, Health, Leadership, LogPos, Machine, MachineError, Payload, Peer, PeerStatus,
@@ -227,7 +227,7 @@ impl<M: Machine> Consensus<M> {
     /// # Errors
     ///
     /// [`ProposeError::Unknown`] is the only error after which the command may take effect.
-    pub async fn propose(
+    pub(crate) async fn propose(
         &self,
         command: Bytes,
         term: u64,
@@ -336,7 +336,7 @@ impl<M: Machine> Consensus<M> {
     /// # Errors
     ///
     /// [`ChangeError::UnknownMember`] for a node that is not a member.
-    pub async fn move_member(&self, id: u64, peer: Peer) -> Result<LogPos, ChangeError> {
+    pub(crate) async fn move_member(&self, id: u64, peer: Peer) -> Result<LogPos, ChangeError> {
         let known = self.status().peers;
         if !known.contains_key(&id) {
             return Err(ChangeError::UnknownMember(id));
@@ -363,7 +363,8 @@ impl<M: Machine> Consensus<M> {
     /// # Errors
     ///
     /// As [`promote`](Self::promote).
-    pub async fn change_voters(&self, voters: BTreeSet<u64>) -> Result<LogPos, ChangeError> {
+    #[cfg(test)]
+    pub(crate) async fn change_voters(&self, voters: BTreeSet<u64>) -> Result<LogPos, ChangeError> {
         if voters.is_empty() {
             return Err(ChangeError::NoVoters);
         }
@@ -400,7 +401,7 @@ impl<M: Machine> Consensus<M> {
     /// # Errors
     ///
     /// [`ChangeError::NotLeader`] or [`ChangeError::UnknownMember`].
-    pub async fn transfer_leader(&self, to: u64) -> Result<(), ChangeError> {
+    pub(crate) async fn transfer_leader(&self, to: u64) -> Result<(), ChangeError> {
         let status = self.status();
         if status.role != Role::Leader {
             let leader = status
@@ -428,7 +429,7 @@ impl<M: Machine> Consensus<M> {
     /// timeout or a leadership transfer. It still votes and follows.
     ///
     /// A current leader remains the leader until it transfers leadership.
-    pub fn abstain(&self, reason: Abstention) {
+    pub(crate) fn abstain(&self, reason: Abstention) {
         let mut reasons = self.inner.abstains.lock();
         reasons.insert(reason);
         self.inner.raft.runtime_config().elect(false);
@@ -444,7 +445,7 @@ impl<M: Machine> Consensus<M> {
     }
 
     /// Returns whether this node currently abstains from elections.
-    pub fn abstains(&self) -> bool {
+    pub(crate) fn abstains(&self) -> bool {
         !self.inner.abstains.lock().is_empty()
     }
 
@@ -638,7 +639,7 @@ impl<M: Machine> ConsensusInner<M> {
 /// # Errors
 ///
 /// An I/O error, or `InvalidData` if the log cannot be decoded.
-pub fn last_on_disk<D: Disk>(wal: &Wal<D>) -> std::io::Result<Option<LogPos>> {
+pub(crate) fn last_on_disk<D: Disk>(wal: &Wal<D>) -> std::io::Result<Option<LogPos>> {
     let purged = match wal.vote() {
         Some(bytes) => {
             codec::decode_hard_state(bytes)
@@ -659,7 +660,7 @@ pub fn last_on_disk<D: Disk>(wal: &Wal<D>) -> std::io::Result<Option<LogPos>> {
 }
 
 /// Decodes a stored membership into member ids and addresses.
-pub fn members_of(membership: Bytes) -> Result<BTreeMap<u64, String>, CodecError> {
+pub(crate) fn members_of(membership: Bytes) -> Result<BTreeMap<u64, String>, CodecError> {
     let stored = codec::decode_stored_membership(membership)?;
     let nodes = stored.membership().nodes();
     Ok(nodes
@@ -688,7 +689,7 @@ pub(crate) fn encode_membership(members: BTreeMap<u64, String>) -> Bytes {
 /// # Errors
 ///
 /// An I/O error, or `InvalidData` if the log cannot be decoded.
-pub async fn begin_log_after<D: Disk>(
+pub(crate) async fn begin_log_after<D: Disk>(
     wal: &Wal<D>,
     recovered: &mut Recovered,
     at: LogPos,

@@ -30,7 +30,7 @@ use super::state_machine::{Snapshot, SnapshotData};
 use super::types::{LogPos, Peer, Receiving, Snapshots, TypeConfig, Vote};
 
 /// The timeout of one append, after which the member counts as unreachable.
-pub const APPEND_STALL_MAX: Duration = Duration::from_secs(10);
+pub(crate) const APPEND_STALL_MAX: Duration = Duration::from_secs(10);
 
 /// How long a commit notification waits for an append that can carry it.
 const COMMIT_WAIT_MAX: Duration = Duration::from_millis(3);
@@ -43,7 +43,7 @@ const SNAPSHOT_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a receiver may make no progress before the transfer is abandoned and the log retained
 /// for it is released. The total time is unbounded: a large ledger may take days.
-pub const SNAPSHOT_STALL_MAX: Duration = Duration::from_mins(1);
+pub(crate) const SNAPSHOT_STALL_MAX: Duration = Duration::from_mins(1);
 
 /// The same limit during the install, when the receiver replays the ledger and reports no progress.
 const INSTALL_STALL_MAX: Duration = Duration::from_hours(1);

@@ -19,7 +19,7 @@ use crate::env::Disk;
 ///
 /// # Errors
 /// An I/O error, or `InvalidData` if the log cannot be decoded.
-pub async fn force_single_member<D: Disk>(
+pub(crate) async fn force_single_member<D: Disk>(
     wal: &Wal<D>,
     recovered: &mut Recovered,
     applied: Option<LogPos>,

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use openraft::storage::RaftLogStorage;
 use parking_lot::{Mutex, MutexGuard};
 
+use super::codec::APPEND_BYTES_MAX;
 use super::*;
 use crate::data::wal::{Limits, Wal};
 use crate::env::sim::{Crash, SimDisk, SimEnv};

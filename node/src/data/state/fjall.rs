@@ -42,7 +42,7 @@ const LEVEL_0_TABLES: u8 = 6;
 const MERGED_TABLE_BYTES: u64 = 32 << 20;
 
 /// Creates stores in the directory `state/fjall.<number>/`.
-pub struct FjallEngine<D: Disk> {
+pub(crate) struct FjallEngine<D: Disk> {
     dir: StoreDir<D>,
     cache_bytes: u64,
     /// The size at which a memtable is flushed to disk.
@@ -60,7 +60,7 @@ impl<D: Disk> FjallEngine<D> {
     /// Creates an engine in a node's directory. Three quarters of `memory_bytes` are for the block
     /// cache, an eighth for the active memtable, and an eighth for memtables being flushed. Returns
     /// `None` for a simulated disk.
-    pub fn new(disk: &D, memory_bytes: usize) -> Option<Self> {
+    pub(crate) fn new(disk: &D, memory_bytes: usize) -> Option<Self> {
         let memory_bytes = u64::try_from(memory_bytes).unwrap_or(u64::MAX);
         Some(Self {
             dir: StoreDir::new(disk, "fjall")?,

@@ -214,7 +214,7 @@ impl LiveState {
     ///
     /// # Errors
     /// [`ViewError`] if the store cannot be read.
-    pub fn has_subject(&self, tenant: &str, subject: &Subject) -> Result<bool, ViewError> {
+    pub(crate) fn has_subject(&self, tenant: &str, subject: &Subject) -> Result<bool, ViewError> {
         let tenant = tenant.to_owned();
         let key = match subject {
             Subject::Fingerprint(fingerprint) => Key::Result {
@@ -247,7 +247,7 @@ impl LiveState {
     }
 
     /// Starts a scan of the store's records from the first one.
-    pub fn scan_store(&self) -> StoreScan {
+    pub(crate) fn scan_store(&self) -> StoreScan {
         StoreScan::new(Arc::clone(&self.store))
     }
 

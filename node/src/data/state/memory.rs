@@ -11,7 +11,7 @@ use super::store::{Change, Engine, RawPairs, SharedBytes, StateStore, StateStore
 
 /// Creates empty in-memory stores.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct MemoryEngine;
+pub(crate) struct MemoryEngine;
 
 #[derive(Default)]
 struct MemoryStore(RwLock<Contents>);

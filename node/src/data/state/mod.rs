@@ -60,16 +60,17 @@ use crate::env::Disk;
 pub use self::batch::FlushBatch;
 pub use self::claim::Claim;
 pub(crate) use self::directory::stored_bytes;
-pub use self::fjall::FjallEngine;
+pub(crate) use self::fjall::FjallEngine;
 pub(crate) use self::index_buffer::{UnindexedEntries, upgrades_with_expiry};
 pub use self::limits::MemoryLimits;
 pub use self::live::LiveState;
-pub use self::memory::MemoryEngine;
-pub use self::open::{Rebuild, StateError, StateOrigin, open};
+pub(crate) use self::memory::MemoryEngine;
+pub(crate) use self::open::Rebuild;
+pub use self::open::{StateError, StateOrigin, open};
 pub(crate) use self::rewrite::StoreRewrite;
-pub use self::sled::SledEngine;
+pub(crate) use self::sled::SledEngine;
 pub use self::store::{Change, Engine, Pair, RawPairs, SharedBytes, StateStore, StateStoreError};
-pub use self::verify::StoreScan;
+pub(crate) use self::verify::StoreScan;
 
 /// Returns the configured engine for a node's directory, and the state's memory limits. A simulated
 /// disk gets the in-memory engine.

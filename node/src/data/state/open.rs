@@ -103,7 +103,7 @@ pub fn open<D: Disk>(
 }
 
 /// An incremental replay of the ledger into a state.
-pub struct Rebuild<D: Disk> {
+pub(crate) struct Rebuild<D: Disk> {
     state: LiveState,
     ledger: LedgerReader<D>,
     expiries: ReplayedExpiries,
@@ -118,7 +118,7 @@ impl<D: Disk> Rebuild<D> {
     ///
     /// # Errors
     /// [`StateError`] if the store cannot be deleted or recreated.
-    pub fn start(
+    pub(crate) fn start(
         engine: &dyn Engine,
         limits: MemoryLimits,
         ledger: &LedgerReader<D>,
@@ -145,15 +145,7 @@ impl<D: Disk> Rebuild<D> {
         }
     }
 
-    /// Replays a few megabytes of entries, and returns whether more remain.
-    ///
-    /// # Errors
-    /// [`StateError`], after which the rebuild has failed.
-    pub fn step(&mut self) -> Result<bool, StateError> {
-        self.replay_page(&self.next_page()?)
-    }
-
-    /// Like [`Rebuild::step`], but waits for archived entries.
+    /// Replays a few megabytes of entries, and returns whether more remain. It waits for archived ones.
     pub(crate) async fn step_fetching(&mut self) -> Result<bool, StateError> {
         let range = Seq(self.state.size.0)..Seq(self.until.0);
         let lines = self.ledger.fetch_entries(range, REPLAY_BYTES).await?;
@@ -186,7 +178,7 @@ impl<D: Disk> Rebuild<D> {
     }
 
     /// Returns the state. Call it once no steps remain.
-    pub fn finish(self) -> LiveState {
+    pub(crate) fn finish(self) -> LiveState {
         self.state
     }
 

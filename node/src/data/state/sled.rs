@@ -20,7 +20,7 @@ use crate::env::Disk;
 const BATCH_MAX: usize = 50_000;
 
 /// Creates stores in the directory `state/sled.<number>/`.
-pub struct SledEngine<D: Disk> {
+pub(crate) struct SledEngine<D: Disk> {
     dir: StoreDir<D>,
     cache_bytes: u64,
     pub(super) batch_max: usize,
@@ -34,7 +34,7 @@ struct SledStore {
 impl<D: Disk> SledEngine<D> {
     /// Creates an engine in a node's directory, with a page cache of `cache_bytes` (which sled may
     /// exceed). Returns `None` for a simulated disk.
-    pub fn new(disk: &D, cache_bytes: usize) -> Option<Self> {
+    pub(crate) fn new(disk: &D, cache_bytes: usize) -> Option<Self> {
         Some(Self {
             dir: StoreDir::new(disk, "sled")?,
             cache_bytes: u64::try_from(cache_bytes).unwrap_or(u64::MAX),

@@ -12,7 +12,7 @@ use super::cached_store::{CachedStore, ScanProgress};
 /// It verifies each record's checksum, and at the end the digest of all records, which detects
 /// missing and outdated ones. It needs no snapshot, which would keep the engine from freeing space:
 /// each flush corrects the digest of the part that is already read.
-pub struct StoreScan {
+pub(crate) struct StoreScan {
     store: Arc<CachedStore>,
     progress: Arc<Mutex<ScanProgress>>,
 }
@@ -29,7 +29,7 @@ impl StoreScan {
     /// # Errors
     /// [`ViewError`] if a record is unreadable or damaged, or the digest differs. The state has
     /// then failed.
-    pub fn step(&mut self) -> Result<Option<usize>, ViewError> {
+    pub(crate) fn step(&mut self) -> Result<Option<usize>, ViewError> {
         self.store.scan(&self.progress)
     }
 }

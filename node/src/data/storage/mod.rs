@@ -41,12 +41,12 @@ pub struct StorageHealth {
 
 impl StorageHealth {
     /// Returns whether a leader with this disk may propose new operations.
-    pub fn accepts_writes(&self) -> bool {
+    pub(crate) fn accepts_writes(&self) -> bool {
         self.room == DiskSpace::Enough && self.pace < DiskSpeed::Stalled
     }
 
     /// Returns whether a node with this disk should be the leader.
-    pub fn is_fit_to_lead(&self) -> bool {
+    pub(crate) fn is_fit_to_lead(&self) -> bool {
         self.room == DiskSpace::Enough && self.pace == DiskSpeed::Prompt
     }
 }

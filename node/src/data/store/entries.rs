@@ -25,7 +25,7 @@ use candor_ledger::ids::Seq;
 pub const ENTRIES_PER_FILE: u64 = 65_536;
 
 /// The maximum length of an entry, without its LF.
-pub const ENTRY_BYTES_MAX: u64 = 65_535;
+pub(crate) const ENTRY_BYTES_MAX: u64 = 65_535;
 
 /// The maximum number of entries per read: 8 KiB of offsets.
 const READ_ENTRIES_MAX: u64 = 1_024;

@@ -118,13 +118,13 @@ impl<D: Disk> Ledger<D> {
 
     /// Drops the checkpoints that the newest one makes superfluous (`thinning.rs`), and returns
     /// their number. Their files are deleted once a durable marker no longer references them.
-    pub fn thin_checkpoints(&mut self, ages: ThinningAges) -> usize {
+    pub(crate) fn thin_checkpoints(&mut self, ages: ThinningAges) -> usize {
         self.files.checkpoints.thin(&mut self.thinner, ages)
     }
 
     /// Drops the checkpoint of a size, and returns whether it was retained. Its file is deleted
     /// once a durable marker no longer references it.
-    pub fn drop_checkpoint(&mut self, size: TreeSize) -> bool {
+    pub(crate) fn drop_checkpoint(&mut self, size: TreeSize) -> bool {
         self.files.checkpoints.remove(size)
     }
 
@@ -134,7 +134,11 @@ impl<D: Disk> Ledger<D> {
     ///
     /// # Errors
     /// [`StoreError::BadValue`] if the tenant name is empty.
-    pub fn put_value(&mut self, tenant: &str, value: HashedValue<'_>) -> Result<bool, StoreError> {
+    pub(crate) fn put_value(
+        &mut self,
+        tenant: &str,
+        value: HashedValue<'_>,
+    ) -> Result<bool, StoreError> {
         Ok(self.put_values(tenant, &[value])? > 0)
     }
 
@@ -206,7 +210,7 @@ impl<D: Disk> Ledger<D> {
     }
 
     /// Returns the retained checkpoints, with the CRC-32C of each note.
-    pub fn retained_checkpoints(&self) -> BTreeMap<u64, u32> {
+    pub(crate) fn retained_checkpoints(&self) -> BTreeMap<u64, u32> {
         self.retained().checksums()
     }
 
@@ -217,7 +221,7 @@ impl<D: Disk> Ledger<D> {
 
     /// Returns a handle that repairs damaged data and adds missing values, concurrently with this
     /// writer.
-    pub fn repairer(&self) -> Repairer<D> {
+    pub(crate) fn repairer(&self) -> Repairer<D> {
         Repairer::new(Arc::clone(&self.files))
     }
 

@@ -148,7 +148,7 @@ impl<D: Disk> MarkerWriter<D> {
     }
 
     /// Returns whether a write has failed, which leaves the durable state unknown.
-    pub fn has_stopped(&self) -> bool {
+    pub(crate) fn has_stopped(&self) -> bool {
         self.stopped
     }
 
@@ -159,7 +159,7 @@ impl<D: Disk> MarkerWriter<D> {
 
     /// Returns the position up to which the Raft log may be purged: the log id of the OLDER slot,
     /// so that a start that can read only that slot still finds the log it needs.
-    pub fn purgeable(&self) -> Option<LogPos> {
+    pub(crate) fn purgeable(&self) -> Option<LogPos> {
         self.older_applied
     }
 }

@@ -200,7 +200,7 @@ impl<D: Disk> LedgerReader<D> {
     }
 
     /// Returns the sizes of the checkpoints that are exempt from thinning, ascending.
-    pub fn permanent_checkpoints(&self) -> Vec<TreeSize> {
+    pub(crate) fn permanent_checkpoints(&self) -> Vec<TreeSize> {
         let retained = self.files.checkpoints.retained().by_size;
         retained
             .iter()
@@ -214,7 +214,7 @@ impl<D: Disk> LedgerReader<D> {
     ///
     /// # Errors
     /// [`StoreError::Beyond`] or [`StoreError::Damaged`].
-    pub fn changes_sealed_at(
+    pub(crate) fn changes_sealed_at(
         &self,
         size: TreeSize,
     ) -> Result<Vec<(Seq, MemberChange)>, StoreError> {
@@ -239,7 +239,7 @@ impl<D: Disk> LedgerReader<D> {
     ///
     /// # Errors
     /// [`StoreError::Beyond`] or [`StoreError::Damaged`].
-    pub fn member_changes(
+    pub(crate) fn member_changes(
         &self,
         from: Seq,
         last: Seq,

@@ -127,7 +127,7 @@ impl DamageRegistry {
 }
 
 /// Returns the first damage of kind [`DamageKind::Ledger`], if any.
-pub fn ledger_damage(damages: &[Damage]) -> Option<&Damage> {
+pub(crate) fn ledger_damage(damages: &[Damage]) -> Option<&Damage> {
     damages
         .iter()
         .find(|damage| damage.kind == DamageKind::Ledger)

@@ -101,11 +101,6 @@ impl<D: Disk> Repairer<D> {
         Self { files }
     }
 
-    /// Marks every local value for [`Repairer::remove_marked_value`]. Storing a value clears its mark.
-    pub fn mark_values(&self) {
-        self.mark_values_if(&|_| true);
-    }
-
     /// Marks exactly those local values that `is_wanted` accepts.
     pub(crate) fn mark_values_if(&self, is_wanted: &dyn Fn(&ValueId) -> bool) {
         self.files.values.mark_all(is_wanted);
@@ -117,24 +112,8 @@ impl<D: Disk> Repairer<D> {
     }
 
     /// Clears the mark of a value that is needed.
-    pub fn unmark_value(&self, tenant: &str, hash: &[u8; 32]) {
+    pub(crate) fn unmark_value(&self, tenant: &str, hash: &[u8; 32]) {
         self.files.values.unmark(tenant, hash);
-    }
-
-    /// Removes one marked value from the disk; `false` when none is left.
-    ///
-    /// # Errors
-    /// [`StoreError::Io`].
-    pub fn remove_marked_value(&self) -> Result<bool, StoreError> {
-        loop {
-            let marked = self.marked_values(1);
-            if marked.is_empty() {
-                return Ok(false);
-            }
-            if self.remove_values_if_marked(marked)? > 0 {
-                return Ok(true);
-            }
-        }
     }
 
     /// Returns the tenants and hashes of up to `count` marked values.
@@ -199,7 +178,7 @@ impl<D: Disk> Repairer<D> {
     }
 
     /// Returns the end of the file that contains entry `from`. A chunk must not extend beyond it.
-    pub fn file_end(&self, from: TreeSize) -> TreeSize {
+    pub(crate) fn file_end(&self, from: TreeSize) -> TreeSize {
         let first = self.files.entries.file_start(from.0);
         TreeSize(first.saturating_add(self.files.tree.per_file()))
     }
@@ -308,7 +287,7 @@ impl<D: Disk> Repairer<D> {
     ///
     /// # Errors
     /// As [`Repairer::repair`].
-    pub fn repair_note(&self, size: TreeSize, note: &str) -> Result<bool, StoreError> {
+    pub(crate) fn repair_note(&self, size: TreeSize, note: &str) -> Result<bool, StoreError> {
         if self.files.checkpoints.crc(size) != Some(crc32c::crc32c(note.as_bytes())) {
             return Ok(false);
         }
@@ -330,7 +309,11 @@ impl<D: Disk> Repairer<D> {
     /// # Errors
     /// [`StoreError::BadValue`] if the tenant name is empty; or an I/O error, after which the next
     /// value overwrites the partial write.
-    pub fn put_value(&self, tenant: &str, value: HashedValue<'_>) -> Result<bool, StoreError> {
+    pub(crate) fn put_value(
+        &self,
+        tenant: &str,
+        value: HashedValue<'_>,
+    ) -> Result<bool, StoreError> {
         Ok(self.files.put_values(tenant, &[value])? > 0)
     }
 
@@ -357,7 +340,7 @@ impl<D: Disk> Repairer<D> {
     }
 
     /// Reports the inconsistencies after the cursor as damage, for when they cannot be repaired.
-    pub fn report_mismatches(
+    pub(crate) fn report_mismatches(
         &self,
         cursor: &ScanCursor,
         local_entries: Option<&[Vec<u8>]>,
@@ -409,7 +392,12 @@ impl<D: Disk> Repairer<D> {
     }
 
     /// Reports damage to the Raft log; `None` if that location is already known.
-    pub fn report_log_damage(&self, file: &str, offset: u64, problem: &str) -> Option<Damage> {
+    pub(crate) fn report_log_damage(
+        &self,
+        file: &str,
+        offset: u64,
+        problem: &str,
+    ) -> Option<Damage> {
         let damage = Damage {
             kind: DamageKind::RaftLog,
             file: file.to_owned(),
@@ -423,7 +411,7 @@ impl<D: Disk> Repairer<D> {
     ///
     /// # Errors
     /// The reason why one or both slots are unreadable.
-    pub fn check_marker(&self) -> Result<(), String> {
+    pub(crate) fn check_marker(&self) -> Result<(), String> {
         let slots = marker::read(&self.files.disk).map_err(|problem| problem.to_string())?;
         let slots = slots.ok_or("both slots are missing")?;
         match slots.lost {
@@ -433,7 +421,7 @@ impl<D: Disk> Repairer<D> {
     }
 
     /// Removes repaired damage from the registry.
-    pub fn clear_damage(&self, damages: &[Damage]) {
+    pub(crate) fn clear_damage(&self, damages: &[Damage]) {
         self.files.registry.remove(damages);
     }
 }

@@ -27,7 +27,7 @@ const HOUR_US: u64 = 60 * MINUTE_US;
 
 /// The ages at which checkpoints are thinned; parameters of the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ThinningAges {
+pub(crate) struct ThinningAges {
     /// The age after which only the last checkpoint of each minute is retained.
     pub minute_after_ms: u64,
     /// The age after which only the last checkpoint of each hour is retained.

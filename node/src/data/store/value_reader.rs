@@ -50,7 +50,11 @@ impl<D: Disk> LedgerReader<D> {
     ///
     /// # Errors
     /// As [`LedgerReader::value`].
-    pub fn served_value(&self, tenant: &str, hash: &[u8; 32]) -> Result<Option<Bytes>, StoreError> {
+    pub(crate) fn served_value(
+        &self,
+        tenant: &str,
+        hash: &[u8; 32],
+    ) -> Result<Option<Bytes>, StoreError> {
         let read = || self.value(tenant, hash);
         self.files.values.serve(tenant, hash, read)
     }

@@ -11,7 +11,7 @@ const HISTORY_LEN: usize = 8;
 /// The write in progress and the latencies of the last eight. A write is a group or a vote,
 /// including its fsync.
 #[derive(Clone, Debug, Default)]
-pub struct WriteTimes {
+pub(crate) struct WriteTimes {
     began: Option<Instant>,
     /// The end time and latency of each completed write.
     ended: VecDeque<(Instant, Duration)>,
@@ -34,20 +34,25 @@ impl WriteTimes {
     }
 
     /// Returns the duration so far of the write in progress; zero if there is none.
-    pub fn in_progress(&self, now: Instant) -> Duration {
+    pub(crate) fn in_progress(&self, now: Instant) -> Duration {
         self.began
             .map_or(Duration::ZERO, |began| now.saturating_duration_since(began))
     }
 
     /// Returns the highest latency, including the write in progress.
-    pub fn longest(&self, now: Instant) -> Duration {
+    pub(crate) fn longest(&self, now: Instant) -> Duration {
         let ended = self.ended.iter().map(|(_, latency)| *latency);
         ended.max().unwrap_or_default().max(self.in_progress(now))
     }
 
     /// Counts the writes that took at least `threshold` and ended within `window`, including the
     /// one in progress.
-    pub fn count_slower(&self, threshold: Duration, now: Instant, window: Duration) -> usize {
+    pub(crate) fn count_slower(
+        &self,
+        threshold: Duration,
+        now: Instant,
+        window: Duration,
+    ) -> usize {
         let is_slow = |(ended, latency): &&(Instant, Duration)| {
             *latency >= threshold && now.saturating_duration_since(*ended) <= window
         };

@@ -52,10 +52,10 @@ use shared::SharedLog;
 use writer::{Job, PendingGroup, WalWriter};
 
 pub use frame::RECORD_LEN_MAX;
-pub use latency::WriteTimes;
+pub(crate) use latency::WriteTimes;
 pub use recover::TornWrite;
-pub use verify::VerifyCursor;
-pub use vote::VOTE_LEN_MAX;
+pub(crate) use verify::VerifyCursor;
+pub(crate) use vote::VOTE_LEN_MAX;
 
 /// The callback that runs once an append is durable. Callbacks run in append order.
 pub type AppendDone = Box<dyn FnOnce(io::Result<()>) + Send>;
@@ -324,7 +324,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Returns the latencies of the latest writes, including the one in progress.
-    pub fn write_times(&self) -> WriteTimes {
+    pub(crate) fn write_times(&self) -> WriteTimes {
         self.shared.writes().clone()
     }
 
@@ -333,7 +333,7 @@ impl<D: Disk> Wal<D> {
     ///
     /// # Errors
     /// `InvalidInput` above [`VOTE_LEN_MAX`] bytes, `BrokenPipe` when the log is closed.
-    pub async fn save_vote(&self, payload: Bytes) -> io::Result<()> {
+    pub(crate) async fn save_vote(&self, payload: Bytes) -> io::Result<()> {
         if payload.len() > VOTE_LEN_MAX {
             return Err(invalid(format!(
                 "the vote is longer than {VOTE_LEN_MAX} bytes"
@@ -370,7 +370,7 @@ impl<D: Disk> Wal<D> {
     ///
     /// # Errors
     /// `InvalidInput` above [`VOTE_LEN_MAX`] bytes.
-    pub fn save_committed(&self, hint: Bytes) -> io::Result<()> {
+    pub(crate) fn save_committed(&self, hint: Bytes) -> io::Result<()> {
         if hint.len() > VOTE_LEN_MAX {
             return Err(invalid(format!(
                 "the commit hint is longer than {VOTE_LEN_MAX} bytes"
@@ -385,7 +385,7 @@ impl<D: Disk> Wal<D> {
     ///
     /// # Errors
     /// `BrokenPipe` when the log is closed.
-    pub async fn truncate_after(&self, last: Option<u64>) -> io::Result<()> {
+    pub(crate) async fn truncate_after(&self, last: Option<u64>) -> io::Result<()> {
         let from = last.map_or(0, |last| last.saturating_add(1));
         let (done, truncated) = oneshot::channel();
         {
@@ -441,12 +441,12 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Returns the index of the newest entry, durable or not.
-    pub fn last_index(&self) -> Option<u64> {
+    pub(crate) fn last_index(&self) -> Option<u64> {
         self.shared.state().entries.last()
     }
 
     /// Returns the durable watermark: the highest index up to which all entries are durable.
-    pub fn durable_index(&self) -> Option<u64> {
+    pub(crate) fn durable_index(&self) -> Option<u64> {
         self.shared.state().durable
     }
 

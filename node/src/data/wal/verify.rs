@@ -18,7 +18,7 @@ use super::{Wal, WalError, closed_error};
 
 /// The position of a scrub over the durable groups. It starts at the oldest.
 #[derive(Debug, Default)]
-pub struct VerifyCursor {
+pub(crate) struct VerifyCursor {
     segment: u64,
     offset: u64,
     /// The sequence number and location of the previous group, if it was read.
@@ -31,7 +31,7 @@ impl<D: Disk> Wal<D> {
     ///
     /// # Errors
     /// [`WalError`] if the group is damaged. The cursor then stays before it.
-    pub fn verify_next(&self, cursor: &mut VerifyCursor) -> Result<Option<usize>, WalError> {
+    pub(crate) fn verify_next(&self, cursor: &mut VerifyCursor) -> Result<Option<usize>, WalError> {
         loop {
             let (segment, file, durable) = {
                 let state = self.shared.state();
@@ -70,14 +70,14 @@ impl<D: Disk> Wal<D> {
     ///
     /// # Errors
     /// `BrokenPipe` when the log is closed.
-    pub async fn retire_segment(&self, segment: u64) -> io::Result<()> {
+    pub(crate) async fn retire_segment(&self, segment: u64) -> io::Result<()> {
         let (done, retired) = oneshot::channel();
         self.send(Job::Retire { segment, done })?;
         retired.await.map_err(|_| closed_error())
     }
 
     /// Returns the newest entry of the segments that are retired but not purged yet.
-    pub fn retired_index(&self) -> Option<u64> {
+    pub(crate) fn retired_index(&self) -> Option<u64> {
         self.shared.state().retired.map(|retired| retired.upto)
     }
 
@@ -86,7 +86,7 @@ impl<D: Disk> Wal<D> {
     ///
     /// # Errors
     /// `BrokenPipe` when the log is closed.
-    pub async fn verify_vote(&self, repair: bool) -> io::Result<bool> {
+    pub(crate) async fn verify_vote(&self, repair: bool) -> io::Result<bool> {
         let (done, intact) = oneshot::channel();
         self.send(Job::VerifyVote { repair, done })?;
         intact.await.map_err(|_| closed_error())
@@ -116,7 +116,7 @@ impl<D: Disk> Wal<D> {
 
 impl VerifyCursor {
     /// Returns the cursor's current segment.
-    pub fn segment(&self) -> u64 {
+    pub(crate) fn segment(&self) -> u64 {
         self.segment
     }
 

@@ -26,7 +26,7 @@ use super::WalError;
 use super::frame::{CRC_LEN, LogId};
 
 /// The maximum vote length: a slot minus its header.
-pub const VOTE_LEN_MAX: usize = SLOT_LEN - SLOT_HEADER_LEN;
+pub(crate) const VOTE_LEN_MAX: usize = SLOT_LEN - SLOT_HEADER_LEN;
 
 /// The length of one slot: one page, so that no disk sector spans both slots.
 const SLOT_LEN: usize = 4096;

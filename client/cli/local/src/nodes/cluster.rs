@@ -469,7 +469,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Cluster::stop`], reported after all nodes have exited.
-    pub async fn stop_all_within(&mut self, timeout: Duration) -> anyhow::Result<()> {
+    pub(crate) async fn stop_all_within(&mut self, timeout: Duration) -> anyhow::Result<()> {
         self.stop_each(&self.running(), timeout).await
     }
 

@@ -15,6 +15,7 @@ pub use cluster::Cluster;
 pub use directories::DirectorySize;
 pub use ledgers::complete_lines;
 pub use node::{Hosts, Node};
-pub use process::{Process, Service, StartupError};
+pub(crate) use process::StartupError;
+pub use process::{Process, Service};
 pub use random::random_name;
 pub use setup::{Principal, Setup};

@@ -50,7 +50,7 @@ pub struct Process<S> {
 /// A program was started but did not become ready.
 #[derive(Debug, thiserror::Error)]
 #[error("{problem}; its log ends with:\n{}", .lines.join("\n"))]
-pub struct StartupError {
+pub(crate) struct StartupError {
     /// The message, which names the program and what happened.
     pub problem: String,
     /// The last lines of its log.
@@ -76,7 +76,7 @@ impl<S: Service> Process<S> {
     }
 
     /// Returns the service, to change it before the next start.
-    pub fn service_mut(&mut self) -> &mut S {
+    pub(crate) fn service_mut(&mut self) -> &mut S {
         &mut self.service
     }
 
@@ -231,7 +231,7 @@ impl<S: Service> Process<S> {
     }
 
     /// Returns the last lines of the log.
-    pub fn log_tail(&self) -> Vec<String> {
+    pub(crate) fn log_tail(&self) -> Vec<String> {
         let text = self.log_text();
         let lines: Vec<&str> = text.lines().collect();
         let tail_start = lines.len().saturating_sub(LOG_LINES);

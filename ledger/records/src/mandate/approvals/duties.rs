@@ -190,12 +190,8 @@ impl Approvals {
         Some((Answer::No, reason))
     }
 
-    /// Returns whether an actor who closes a finding on a case, in the entry `at`, has closed it.
-    pub fn may_resolve(&self, actor: &str, at: Seq, case: &Case<'_>) -> bool {
-        self.may_resolve_for(actor, at, &case.deciders())
-    }
-
-    /// Like [`Self::may_resolve`], for a finding on cases with these [deciders](Case::deciders).
+    /// Returns whether an actor who closes a finding in the entry `at` has closed it. Its cases have
+    /// these [deciders](Case::deciders).
     pub fn may_resolve_for(&self, actor: &str, at: Seq, deciders: &[&str]) -> bool {
         let author = Author {
             actor,

@@ -6,6 +6,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
 use crate::case::Case;
+use crate::layout::Layout;
 use crate::timeline::missing_chapters;
 
 /// Returns the governed case's model events, and then these records. One with an `action` is a
@@ -174,13 +175,13 @@ fn answers(records: &Value) -> [Answer; 2] {
 }
 
 #[test]
-fn only_revision_3_shows_a_stated_review_and_names_as_typed() {
+fn only_layout_3_shows_a_stated_review_and_names_as_typed() {
     let (entries, _) =
         ledger(&[json!({"model": "a%20b", "override": true, "reviewer": "Kim%20Lee"})]);
-    let headlines = |revision| -> Vec<_> {
+    let headlines = |layout| -> Vec<_> {
         let timeline = Timeline {
             entries: entries.iter().collect(),
-            revision,
+            layout,
             ..Timeline::default()
         };
         let steps = timeline
@@ -190,9 +191,9 @@ fn only_revision_3_shows_a_stated_review_and_names_as_typed() {
         steps.map(|step| step.headline).collect()
     };
 
-    assert_eq!(headlines(Revision::V2), ["declined, by model a%20b 1"]);
+    assert_eq!(headlines(Layout::V2), ["declined, by model a%20b 1"]);
     assert_eq!(
-        headlines(Revision::V3),
+        headlines(Layout::V3),
         [
             "declined, by model a b 1",
             "Kim Lee overrode the decision (as the decision states)"

@@ -96,7 +96,7 @@ impl Ledger {
             let steps: Vec<_> = case
                 .iter()
                 .filter_map(|entry| Step::of(entry))
-                .filter(|step| approvals.may_resolve(&step.actor, step.seq, &folded))
+                .filter(|step| approvals.may_resolve_for(&step.actor, step.seq, &folded.deciders()))
                 .collect();
             let is_closed = basis_of(&judgement)
                 .is_some_and(|basis| FindingState::of(&steps, &basis).closed_by.is_some());

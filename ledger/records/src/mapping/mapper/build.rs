@@ -39,7 +39,7 @@ const COMMON_NAMES: [&str; 8] = [
 
 /// Builds a row's own record, then its review and outcome, if any. The columns in `rest`, which no
 /// field has taken, become erasable content.
-pub(super) fn records(
+pub(crate) fn records(
     mapper: &Mapper,
     vocabulary: Vocabulary,
     mut assignments: Vec<Assignment>,

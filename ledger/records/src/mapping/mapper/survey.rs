@@ -181,7 +181,7 @@ impl Mapper {
     }
 
     /// Returns the one column of times with a name that is usual in logs, if nothing else gives a time.
-    pub(super) fn log_time_column(&self) -> Option<&str> {
+    pub(crate) fn log_time_column(&self) -> Option<&str> {
         let find = || self.sample_row()?.log_time_column().map(str::to_owned);
         self.survey.log_time.get_or_init(find).as_deref()
     }
@@ -362,7 +362,7 @@ impl SampleRow<'_> {
         Some(Ambiguity::new("no column names the model", options))
     }
 
-    fn log_time_column(&self) -> Option<&str> {
+    pub(crate) fn log_time_column(&self) -> Option<&str> {
         let mapper = self.mapper;
         if !self.lacks("occurred") || !self.is_left_to_column_names("occurred") {
             return None;

@@ -22,7 +22,7 @@ const SENTENCES_MAX: usize = 64;
 
 /// How far a node has come in removing expired lines from its files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ExpiryProgress {
+pub(crate) struct ExpiryProgress {
     /// Every removal below this size is finished, apart from `unreached`.
     pub size: TreeSize,
     /// Sentences that each name a file or object that still has expired lines, and the reason.
@@ -87,7 +87,7 @@ impl<D: Disk> LedgerReader<D> {
     }
 
     /// Returns the declaration and the removal of each expiry that is not released, oldest first.
-    pub fn unreleased_expiries(&self) -> Vec<(Seq, Seq)> {
+    pub(crate) fn unreleased_expiries(&self) -> Vec<(Seq, Seq)> {
         let view = self.files.expiries.view();
         let mut expiries: Vec<(Seq, Seq)> = view
             .unreleased
@@ -99,13 +99,13 @@ impl<D: Disk> LedgerReader<D> {
     }
 
     /// Allows the release of the expiries whose removals are below `size`, until the node restarts.
-    pub fn release_expiries(&self, size: TreeSize) {
+    pub(crate) fn release_expiries(&self, size: TreeSize) {
         let releasable = &self.files.expiries.releasable;
         releasable.fetch_max(size.0, Ordering::AcqRel);
     }
 
     /// Returns how far this node has come in removing expired lines.
-    pub fn expiry_progress(&self) -> ExpiryProgress {
+    pub(crate) fn expiry_progress(&self) -> ExpiryProgress {
         let progress = self.files.expiries.progress.lock();
         let sentences = progress.obstacles.values();
         let sentences = sentences.chain(progress.unreached.values());

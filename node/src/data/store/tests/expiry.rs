@@ -13,6 +13,7 @@ use flate2::read::MultiGzDecoder;
 use super::archiving::Bucket;
 use super::lengths::to_usize;
 use super::*;
+use crate::data::store::expiry::release::ExpiryProgress;
 use crate::env::sim::every_crash::{CrashSampling, every_crash};
 
 /// The first three are in the closed file, and the others in the tail of the open one.

@@ -41,7 +41,7 @@ use crate::env::Disk;
 
 /// The length at which a pack is closed: small enough to copy, rewrite or fetch as a unit, and
 /// large enough that a terabyte of values takes 4,096 files.
-pub const PACK_BYTES_MAX: u64 = 256 * 1024 * 1024;
+pub(crate) const PACK_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// The number of erasures that are remembered at least. Twice as many take about 8 MB.
 const ERASED_MIN: usize = 32_768;
@@ -51,7 +51,7 @@ pub(super) type ValueId = (String, [u8; 32]);
 
 /// A value with its SHA3-256, so that it is hashed only once.
 #[derive(Clone, Copy, Debug)]
-pub struct HashedValue<'a> {
+pub(crate) struct HashedValue<'a> {
     hash: [u8; 32],
     value: &'a [u8],
     is_unique: bool,
@@ -59,7 +59,7 @@ pub struct HashedValue<'a> {
 
 impl<'a> HashedValue<'a> {
     /// Hashes a value.
-    pub fn of(value: &'a [u8]) -> Self {
+    pub(crate) fn of(value: &'a [u8]) -> Self {
         Self {
             hash: sha3_256(value),
             value,
@@ -68,7 +68,7 @@ impl<'a> HashedValue<'a> {
     }
 
     /// Returns the value's SHA3-256.
-    pub fn hash(&self) -> [u8; 32] {
+    pub(crate) fn hash(&self) -> [u8; 32] {
         self.hash
     }
 
