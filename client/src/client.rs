@@ -9,7 +9,7 @@ use candor_ledger::policy::Policy;
 use candor_ledger::signature::KeySet;
 use candor_macros::compiled_once;
 use candor_proto::tls::TlsFiles;
-use candor_records::privacy::PrivacyPolicy;
+use candor_records::record::privacy::PrivacyPolicy;
 
 use crate::config::given::{Given, Input, endpoints_of};
 use crate::config::{Config, ConfigError};

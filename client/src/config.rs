@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use candor_ledger::text;
 use candor_proto::tls::{TlsError, TlsFiles};
-use candor_records::privacy::PrivacyPolicy;
+use candor_records::record::privacy::PrivacyPolicy;
 use candor_storage::wrapping::KeyCommand;
 use zeroize::Zeroizing;
 

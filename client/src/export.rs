@@ -11,9 +11,9 @@ use candor_ledger::internal::packing::{Dependencies, KEY_ROLE};
 use candor_ledger::internal::{ContentsExt as _, FieldErrorExt as _};
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_records::credentials;
-use candor_records::evidence_set::EvidenceSet;
-use candor_records::view::Record;
+use candor_records::case::evidence_set::EvidenceSet;
+use candor_records::record::credentials;
+use candor_records::record::view::Record;
 
 use crate::anchor::AnchorOptions;
 use crate::client::Client;

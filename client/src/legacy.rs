@@ -1,7 +1,7 @@
 //! Records in the form in which earlier releases stored them, by which a repeat is recognised.
 
 use candor_ledger::canonical::Object;
-use candor_records::privacy::intake_policy;
+use candor_records::record::privacy::intake_policy;
 
 use crate::request::record::NewRecord;
 

@@ -177,10 +177,10 @@ pub use source::Source;
 pub use transport::penalty::EndpointPenalty;
 
 /// The policy that decides which fields of a record are permanent.
-pub use candor_records::privacy::PrivacyPolicy;
-pub use candor_records::schema;
+pub use candor_records::record::privacy::PrivacyPolicy;
+pub use candor_records::record::schema;
 
-pub use candor_records::evidence_set::EvidenceSet;
+pub use candor_records::case::evidence_set::EvidenceSet;
 
 /// The stable error codes of a node. See [`Error::error_code`].
 pub use candor_proto::ErrorCode;

@@ -13,7 +13,7 @@ use candor_ledger::internal::{FieldErrorExt as _, cipher};
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_records::packing::Form;
-use candor_records::privacy::PrivacyPolicy;
+use candor_records::record::privacy::PrivacyPolicy;
 use tokio::time::Instant;
 
 use crate::client::Client;

@@ -1,6 +1,6 @@
 //! The values that an entry stores, and the ID that ties a cached answer to its case.
 //!
-//! `candor_records::inventory` lists a whole case with these. Nodes use them entry by entry.
+//! `candor_records::case::inventory` lists a whole case with these. Nodes use them entry by entry.
 
 use candor_verify::entry::{Body, Entry, Subject};
 use candor_verify::internal::name_problem;

@@ -8,7 +8,7 @@ use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::{Fault, Judgement, Outcome};
-use candor_records::mandate::{Answer, Rating};
+use candor_records::judge::mandate::{Answer, Rating};
 use candor_report::case_file::{CASE_FILE_EXTENSION, CaseTally};
 use candor_report::strays::EventTotals;
 use candor_report::summary::{self, Age};

@@ -10,7 +10,7 @@ use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::index::{ExpectedIndex, ExpectedPerson, Name};
 use candor_ledger::internal::{TaggedDigestExt as _, quoted};
 use candor_ledger::time::Micros;
-use candor_records::{lookup, names};
+use candor_records::record::{lookup, names};
 use candor_report::summary::StatedQuestion;
 
 use crate::read::ReadError;

@@ -8,10 +8,10 @@ use candor_ledger::export::check::ExportReport;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles;
 use candor_ledger::time::Micros;
-use candor_records::mandate::{
+use candor_records::judge::mandate::{
     Approvals, Finding, Judgement, Rating, judge, rests_on_retraction, retracted_violations,
 };
-use candor_records::view::Revision;
+use candor_records::record::view::Revision;
 use serde_json::{Value, json};
 
 use crate::args::{MandatesArgs, Output};

@@ -9,7 +9,7 @@ use candor_ledger::entry::{Body, Entry, Op, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::replay::{ReadEntry, RecordText};
-use candor_records::schema::{RecordKind, field};
+use candor_records::record::schema::{RecordKind, field};
 use candor_records::{Verdict, check_model_event, check_text};
 use serde_json::{Value, json};
 

@@ -6,7 +6,7 @@ use candor_ledger::internal::expiry::Expiry;
 use candor_ledger::internal::quoted;
 use candor_ledger::replay::LedgerReport;
 use candor_ledger::verify::{Finding, Outcome};
-use candor_records::timeline::seconds;
+use candor_records::judge::timeline::seconds;
 use candor_report::Ending;
 use candor_report::summary::{Age, Basis, StatedQuestion, Summary};
 use candor_runtime::now;

@@ -12,10 +12,10 @@ use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::rules::roles::Role;
-use candor_records::mandate::{Histogram, Limit, Mandate, Tail};
-use candor_records::names;
-use candor_records::schema::{ModelEvent, RecordFields, RecordKind, field};
-use candor_records::view::Record;
+use candor_records::judge::mandate::{Histogram, Limit, Mandate, Tail};
+use candor_records::record::names;
+use candor_records::record::schema::{ModelEvent, RecordFields, RecordKind, field};
+use candor_records::record::view::Record;
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -270,7 +270,7 @@ fn has_confidence_above_one(mandate: &Value) -> bool {
 }
 
 fn read_json(path: &Path) -> anyhow::Result<Value> {
-    candor_records::json::parse(&session::read_text(path)?)
+    candor_records::value::json::parse(&session::read_text(path)?)
         .map_err(|error| Usage(format!("`{}`: {error}", path.display())).into())
 }
 
@@ -280,7 +280,7 @@ pub(crate) fn print_reference(args: &ReferenceArgs) -> anyhow::Result<ExitCode> 
         let (field, column) = spec.split_once('=').unwrap_or((spec, spec));
         let mut values = Vec::new();
         let file = File::open(&args.file)?;
-        candor_records::file::read_columns(file, [column], |[value]| values.extend(value))?;
+        candor_records::import::file::read_columns(file, [column], |[value]| values.extend(value))?;
         anyhow::Ok((field.to_owned(), values))
     };
     let invalid = |spec: &str, error: String| anyhow!("`{spec}`: {}", escaped(&error));

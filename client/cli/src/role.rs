@@ -8,7 +8,7 @@ use candor_client::internal::owner;
 use candor_ledger::escape::escaped;
 use candor_ledger::internal::name_problem;
 use candor_ledger::rules::roles::{NOW, Role, RoleChange, RoleEntry, Tenure};
-use candor_records::view::seconds;
+use candor_records::record::view::seconds;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use candor_ledger::rules::roles::Role;
-use candor_records::findings::Remedy;
+use candor_records::judge::findings::Remedy;
 use clap::{Args, Parser, Subcommand};
 
 use crate::listener::ListenArgs;

@@ -12,11 +12,11 @@ use std::time::Duration;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::rules::roles;
 use candor_ledger::time::Micros;
-use candor_records::findings::{Kind, violations};
-use candor_records::json::from_canonical;
-use candor_records::mandate::{Approvals, Question, Rating, judge_under};
-use candor_records::settings::Section;
-use candor_records::view::Revision;
+use candor_records::judge::findings::{Kind, violations};
+use candor_records::judge::mandate::{Approvals, Question, Rating, judge_under};
+use candor_records::judge::settings::Section;
+use candor_records::record::view::Revision;
+use candor_records::value::json::from_canonical;
 use candor_report::{Bundle, Completeness};
 use candor_sample::{Day, GROUPS_FILE, LENDERS_WORDS, Misdeed, Plan};
 use candor_test_support::mock::lock;
@@ -165,8 +165,8 @@ impl Company {
         }
 
         if let Some(person) = day.erased_person {
-            for (id, content) in
-                &self.contents[&candor_records::privacy::pseudonym(&person, |digest| digest)]
+            for (id, content) in &self.contents
+                [&candor_records::record::privacy::pseudonym(&person, |digest| digest)]
             {
                 self.ledger.erase(id, content);
             }

@@ -3,7 +3,7 @@
 use candor_ledger::entry::{Entry, tenant};
 use candor_ledger::internal::{expiry, issued};
 use candor_ledger::rules::{roles, settings};
-use candor_records::view::Record;
+use candor_records::record::view::Record;
 
 const KINDS: [&str; 18] = [
     expiry::CONFIRMATION_KIND,

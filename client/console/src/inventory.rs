@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use candor_records::schema::{ServedFrom, Status};
+use candor_records::record::schema::{ServedFrom, Status};
 use serde::{Deserialize, Serialize};
 
 use crate::replica::Snapshot;

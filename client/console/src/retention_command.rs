@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::ensure;
 use candor_ledger::internal::expiry::Obstacle;
 use candor_ledger::time::Micros;
-use candor_records::findings::Kind;
+use candor_records::judge::findings::Kind;
 use serde_json::json;
 
 use crate::args::RetentionCommand;

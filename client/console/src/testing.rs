@@ -122,7 +122,7 @@ impl Ledger {
             subject: parse_subject(&id.unwrap()).unwrap(),
             schema: candor_records::schema_of(&kind),
             kind,
-            record: candor_records::json::to_canonical(fields),
+            record: candor_records::value::json::to_canonical(fields),
             content: BTreeMap::from_iter(content.map(|content| ("key".to_owned(), content))),
         };
 

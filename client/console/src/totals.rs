@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use candor_records::names;
-use candor_records::schema::{RecordKind, ServedFrom, Status};
+use candor_records::record::names;
+use candor_records::record::schema::{RecordKind, ServedFrom, Status};
 use serde::{Deserialize, Serialize};
 
 use crate::replica::outline::Span;

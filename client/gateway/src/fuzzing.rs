@@ -3,7 +3,7 @@
 use axum::http::{HeaderMap, Method};
 use bytes::Bytes;
 use candor_journal::PendingRecord;
-pub use candor_records::wire::multipart::text_fields as form_fields;
+pub use candor_records::transcript::wire::multipart::text_fields as form_fields;
 
 use crate::providers::{Api, Ending, StreamParser};
 

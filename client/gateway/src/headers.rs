@@ -1,7 +1,7 @@
 //! The request headers in which a caller describes a call.
 
 use axum::http::{HeaderMap, HeaderValue};
-use candor_records::names;
+use candor_records::record::names;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 /// Each of these headers names one person.

@@ -1,13 +1,13 @@
 //! JSON helpers for reading messages and building records.
 
-pub(crate) use candor_records::wire::fields::parse_lenient;
+pub(crate) use candor_records::transcript::wire::fields::parse_lenient;
 use serde_json::{Map, Value};
 
 /// Like `json!` for a record's fields, which it names by their constants in
-/// [`candor_records::schema::field`]. A misspelt name would become a custom field.
+/// [`candor_records::record::schema::field`]. A misspelt name would become a custom field.
 macro_rules! record_fields {
     ($($field:ident: $value:expr),* $(,)?) => {
-        serde_json::json!({ $((candor_records::schema::field::$field.name()): $value),* })
+        serde_json::json!({ $((candor_records::record::schema::field::$field.name()): $value),* })
     };
 }
 pub(crate) use record_fields;

@@ -59,7 +59,7 @@ mod trace;
 mod validation;
 mod web_page;
 
-use candor_records::wire::events;
+use candor_records::transcript::wire::events;
 pub use config::{
     AuthSettings, CacheMode, CacheScope, Cloud, ConfigError, EXAMPLE, McpSettings, Recording,
     RouteSettings, SemanticMode, SemanticSettings, Settings, TlsSettings,
@@ -68,5 +68,4 @@ pub use gateway::GatewayError;
 pub use journal::{Backlog, Journal};
 pub use mcp::{StdioSettings, serve_stdio};
 pub use price::{Money, Price};
-pub use server::serve;
-pub use server::serve_reloading;
+pub use server::{serve, serve_reloading};

@@ -9,7 +9,7 @@ use std::collections::{HashMap, VecDeque};
 
 use axum::http::HeaderMap;
 use candor_ledger::digest::{TaggedDigest, sha3_256_parts};
-use candor_records::action::is_unique_id;
+use candor_records::record::action::is_unique_id;
 use parking_lot::Mutex;
 
 use crate::providers::{History, ParsedResponse, Step, ToolUse, arguments_digest};

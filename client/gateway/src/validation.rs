@@ -4,8 +4,9 @@ use candor_client::internal::NewRecordExt as _;
 use candor_client::{Client, NewRecord};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::internal::{name_problem, record_problem};
-use candor_records::schema::RecordKind;
-use candor_records::{Verdict, Violation, check_text, parse_subject, schema_of, typed};
+use candor_records::record::schema::RecordKind;
+use candor_records::record::typed;
+use candor_records::{Verdict, Violation, check_text, parse_subject, schema_of};
 
 /// The most that the SDK sends for one record, less room for encryption.
 const MAX_CONTENT_BYTES: usize = (8 << 20) - (128 << 10);

@@ -6,7 +6,7 @@ use candor_client::PrivacyPolicy;
 use candor_client::internal::{GivenRecord, ParsedRecord};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::time::Micros;
-use candor_records::json::Exact;
+use candor_records::value::json::Exact;
 use serde_json::{Map, Value};
 
 use crate::content;

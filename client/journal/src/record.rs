@@ -10,10 +10,11 @@ use candor_ledger::fingerprint::FieldError;
 use candor_ledger::internal::name_problem;
 use candor_ledger::rules::ID_FIELDS;
 use candor_ledger::time::Micros;
-use candor_records::json::Exact;
+use candor_records::Verdict;
 use candor_records::packing::KEY_ROLE;
-use candor_records::privacy::ERASABLE_FIELDS_ROLE;
-use candor_records::{Verdict, persons, typed};
+use candor_records::record::privacy::ERASABLE_FIELDS_ROLE;
+use candor_records::record::{persons, typed};
+use candor_records::value::json::Exact;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, json};
 

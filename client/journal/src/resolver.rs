@@ -6,7 +6,7 @@ use std::pin::Pin;
 use candor_client::Error;
 use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
-use candor_records::turn::TurnId;
+use candor_records::record::turn::TurnId;
 
 use crate::journaled::{JournaledRecord, PendingBatch};
 

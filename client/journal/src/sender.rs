@@ -20,8 +20,8 @@ use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{ENTRY_LEN_MAX, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
-use candor_records::action::Observer;
-use candor_records::schema::field;
+use candor_records::record::action::Observer;
+use candor_records::record::schema::field;
 use candor_runtime::locked;
 
 use crate::dead_letter::DeadLetter;

@@ -4,9 +4,9 @@ use candor_client::internal::ClientExt as _;
 use candor_client::{Client, Error, Recorded, Search};
 use candor_ledger::entry::{Entry, Subject};
 use candor_records::case::Case;
-use candor_records::label::Label;
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::Record;
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
+use candor_records::value::label::Label;
 
 use crate::errors::field_error;
 

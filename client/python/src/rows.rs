@@ -4,7 +4,7 @@ use candor_client::internal::{
     ExportSurvey, ImportCheckExt as _, Joining, Repetition, UnmatchedOutcomes, move_to_cases,
 };
 use candor_client::{ChangeOptions, Client, Error, ImportCheck, ImportedFile, NewRecord, Recorded};
-use candor_records::schema::RecordKind;
+use candor_records::record::schema::RecordKind;
 
 use crate::draft::Draft;
 use crate::errors::field_error;

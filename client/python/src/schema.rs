@@ -1,6 +1,6 @@
 //! What the schemas say about names and values, for the package's warnings.
 
-use candor_records::{credentials, warnings};
+use candor_records::record::{credentials, warnings};
 use pyo3::prelude::*;
 
 /// Returns the warning about a subject that identifies a person.

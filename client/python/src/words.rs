@@ -7,10 +7,10 @@ use candor_client::internal::{ClientExt as _, Verb, cases_to_export};
 use candor_client::{Client, Error};
 use candor_ledger::entry::Subject;
 use candor_ledger::internal::base64;
-use candor_records::names::display_subject;
-use candor_records::phrase::Phrase;
-use candor_records::timeline::describe_content;
+use candor_records::judge::timeline::describe_content;
+use candor_records::record::names::display_subject;
 use candor_records::transcript::{Block, Caption, Captions, Part};
+use candor_records::value::phrase::Phrase;
 
 use crate::errors::field_error;
 

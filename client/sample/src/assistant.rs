@@ -4,8 +4,8 @@
 use candor_client::{FingerprintFields, HARDWARE_UNDISCLOSED, NewContent, prompt_hash};
 use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
-use candor_records::mandate::Tail;
-use candor_records::schema::{RecordKind, Status};
+use candor_records::judge::mandate::Tail;
+use candor_records::record::schema::{RecordKind, Status};
 use serde_json::{Value, json};
 
 use crate::calendar::{Actor, DAYS, Year, customer, digest, extend};

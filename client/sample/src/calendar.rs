@@ -4,7 +4,7 @@ use candor_client::{FingerprintFields, NewRecord};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
-use candor_records::schema::RecordKind;
+use candor_records::record::schema::RecordKind;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};

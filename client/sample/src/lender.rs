@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
-use candor_records::mandate::Tail;
-use candor_records::schema::{HoldAction, RecordKind, ReviewAction, Status};
+use candor_records::judge::mandate::Tail;
+use candor_records::record::schema::{HoldAction, RecordKind, ReviewAction, Status};
 use serde_json::json;
 
 use crate::calendar::{

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use candor_ledger::rules::roles::{Role, RoleChange};
 use candor_ledger::time::Micros;
-use candor_records::settings::Section;
+use candor_records::judge::settings::Section;
 use serde_json::{Value, json};
 
 mod assistant;

@@ -1,7 +1,7 @@
 //! The misdeeds that can be planted in the year, and the truth about each.
 
-use candor_records::findings::Kind;
-use candor_records::mandate::Question;
+use candor_records::judge::findings::Kind;
+use candor_records::judge::mandate::Question;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Misdeed {

@@ -2,8 +2,8 @@
 
 use anyhow::anyhow;
 use candor_ledger::entry::{Model, Subject};
-use candor_records::mandate::{Histogram, Limit, Tail};
-use candor_records::schema::{ModelEvent, RecordKind};
+use candor_records::judge::mandate::{Histogram, Limit, Tail};
+use candor_records::record::schema::{ModelEvent, RecordKind};
 use serde_json::{Value, json};
 
 use crate::calendar::{APPROVER_LEAVES, Actor, HOUR_MS, Year, digest};

@@ -1,7 +1,9 @@
 //! Adds one case for each planned violation. Apart from that, each is an ordinary case.
 
 use candor_ledger::entry::Subject;
-use candor_records::schema::RecordKind::{self, Decision, Inference, Outcome, Review, Tool};
+use candor_records::record::schema::RecordKind::{
+    self, Decision, Inference, Outcome, Review, Tool,
+};
 use serde_json::{Value, json};
 
 use crate::calendar::{Actor, HOUR_MS, Year, customer, digest, extend};

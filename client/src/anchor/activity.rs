@@ -10,7 +10,7 @@ use candor_ledger::entry::{Body, Entry, reserved};
 use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_records::schema::field;
+use candor_records::record::schema::field;
 
 use crate::client::Client;
 use crate::error::Error;

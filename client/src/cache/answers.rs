@@ -13,8 +13,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::internal::batch_read::RECORDS_MAX;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_records::response_words;
-use candor_records::transcript::{Content, role};
+use candor_records::transcript::{Content, response_words, role};
 
 use super::recipients::{Delivery, DeliveryKind, Output};
 use crate::client::Client;

@@ -6,8 +6,10 @@ use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::{FieldError, FingerprintFields};
 use candor_ledger::internal::FieldErrorExt as _;
 use candor_proto::ErrorCode;
-use candor_records::privacy::PERSON_IDS_ROLE;
-use candor_records::schema::{CaptureMethod, RecordFields, RecordKind, ServedFrom, Status, field};
+use candor_records::record::privacy::PERSON_IDS_ROLE;
+use candor_records::record::schema::{
+    CaptureMethod, RecordFields, RecordKind, ServedFrom, Status, field,
+};
 use candor_records::transcript::role;
 use serde_json::{Value, json};
 

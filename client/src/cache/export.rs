@@ -15,10 +15,10 @@ use candor_ledger::internal::output::OUTPUT_ROLE;
 use candor_ledger::internal::{ContentsExt as _, FieldErrorExt as _};
 use candor_macros::compiled_once;
 use candor_proto::cache_v1::get_as_of_response::Outcome;
-use candor_records::schema::field;
-use candor_records::timeline::seconds;
+use candor_records::judge::timeline::seconds;
+use candor_records::record::schema::field;
+use candor_records::record::view::Record;
 use candor_records::transcript::role;
-use candor_records::view::Record;
 
 use crate::anchor::AnchorOptions;
 use crate::client::Client;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::Fingerprint;
-use candor_records::view::Record;
+use candor_records::record::view::Record;
 use serde_json::json;
 
 use crate::client::Client;

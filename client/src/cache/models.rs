@@ -13,7 +13,7 @@ use candor_ledger::ids::RequestId;
 use candor_ledger::internal::FieldErrorExt as _;
 use candor_macros::compiled_once;
 use candor_proto::{ErrorCode, cache_v1 as wire};
-use candor_records::privacy::encode_name;
+use candor_records::record::privacy::encode_name;
 use tokio::time::{Instant, timeout_at};
 
 use crate::client::Client;

@@ -5,8 +5,8 @@ use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_records::schema::field;
-use candor_records::view::Record;
+use candor_records::record::schema::field;
+use candor_records::record::view::Record;
 
 use super::recipients::{has_written, names};
 use crate::client::Client;

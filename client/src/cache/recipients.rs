@@ -10,10 +10,10 @@ use candor_ledger::internal::{FieldErrorExt as _, REFRESH_REASON};
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_records::privacy::PERSON_IDS_ROLE;
-use candor_records::schema::{RecordKind, field};
+use candor_records::record::privacy::PERSON_IDS_ROLE;
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
 use candor_records::transcript::role;
-use candor_records::view::Record;
 
 use super::related::is_of_gateway;
 use super::words::trace_of;

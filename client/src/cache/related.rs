@@ -11,8 +11,8 @@ use candor_ledger::internal::{FieldErrorExt as _, search_names};
 use candor_ledger::rules;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::Record;
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
 use futures::future::try_join_all;
 
 use crate::client::Client;

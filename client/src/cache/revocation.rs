@@ -1,13 +1,12 @@
 //! Revokes and reinstates an answer, in every result that holds it.
 
 use candor_ledger::entry::{Body, Entry, Op, Revocation, Subject};
-use candor_ledger::fingerprint::FieldError;
-use candor_ledger::fingerprint::Fingerprint;
+use candor_ledger::fingerprint::{FieldError, Fingerprint};
 use candor_ledger::ids::RequestId;
 use candor_ledger::internal::FieldErrorExt as _;
 use candor_macros::compiled_once;
 use candor_proto::{ErrorCode, cache_v1 as wire};
-use candor_records::privacy;
+use candor_records::record::privacy;
 
 use crate::client::Client;
 use crate::error::Error;

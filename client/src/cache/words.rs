@@ -8,7 +8,7 @@ use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, Write};
 use candor_ledger::fingerprint::{Fingerprint, Pattern};
 use candor_macros::compiled_once;
-use candor_records::response_words;
+use candor_records::transcript::response_words;
 
 use crate::client::Client;
 use crate::error::Error;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use candor_records::privacy::{PrivacyPolicy, is_added_to_any_kind};
+use candor_records::record::privacy::{PrivacyPolicy, is_added_to_any_kind};
 use candor_storage::file::parent;
 use candor_storage::wrapping::{self, KeyCommand};
 use serde::{Deserialize, Serialize};

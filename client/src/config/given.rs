@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use candor_ledger::text;
 use candor_proto::tls::{TlsError, TlsFiles};
-use candor_records::privacy::PrivacyPolicy;
+use candor_records::record::privacy::PrivacyPolicy;
 use zeroize::Zeroizing;
 
 use super::key_file::read_key_ring;

@@ -6,10 +6,10 @@ use candor_ledger::entry::Entry;
 use candor_ledger::entry::tenant::{self, COMMITMENT_FIELD, KEY_FIELD, PERSONS_FIELD};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
+use candor_records::judge::timeline::seconds;
 use candor_records::packing::Dependencies;
-use candor_records::privacy::{Storage, intake_policy};
-use candor_records::timeline::seconds;
-use candor_records::view::Record;
+use candor_records::record::privacy::{Storage, intake_policy};
+use candor_records::record::view::Record;
 
 use crate::request::key_ring::KeyRing;
 use crate::response::trail::AuditTrail;
@@ -117,7 +117,7 @@ pub(super) fn permanent_fields(records: &[Record<'_>]) -> String {
     let mut names = BTreeSet::new();
     let mut sensitive = BTreeSet::new();
     for record in records {
-        for (name, value) in candor_records::json::from_canonical(&record.body.record) {
+        for (name, value) in candor_records::value::json::from_canonical(&record.body.record) {
             if [COMMITMENT_FIELD, KEY_FIELD, PERSONS_FIELD].contains(&name.as_str()) {
                 continue;
             }

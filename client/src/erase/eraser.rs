@@ -7,7 +7,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::is_export;
 use candor_proto::ErrorCode;
-use candor_records::retraction;
+use candor_records::record::retraction;
 use candor_records::transcript::role;
 
 use super::describe;

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
-use candor_records::names;
-use candor_records::schema::field;
-use candor_records::settings::{Retention, RetentionRule};
-use candor_records::view::{Record, seconds};
+use candor_records::judge::settings::{Retention, RetentionRule};
+use candor_records::record::names;
+use candor_records::record::schema::field;
+use candor_records::record::view::{Record, seconds};
 
 use crate::client::Client;
 use crate::error::Error;

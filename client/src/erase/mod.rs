@@ -9,8 +9,8 @@ use candor_ledger::ids::Seq;
 use candor_ledger::internal::{FieldErrorExt as _, TaggedDigestExt as _};
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_records::schema::field;
-use candor_records::{names, privacy};
+use candor_records::record::schema::field;
+use candor_records::record::{names, privacy};
 
 use self::eraser::Eraser;
 use self::outcome::{Erasure, ErasurePreview};

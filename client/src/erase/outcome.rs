@@ -5,7 +5,7 @@ use std::fmt;
 
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
-use candor_records::names;
+use candor_records::record::names;
 
 use crate::error::{Error, list_cases};
 use crate::notices::Notices;

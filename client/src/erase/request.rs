@@ -14,8 +14,8 @@ use candor_ledger::internal::{HASHED_DECISION, TaggedDigestExt as _, ValueExt as
 use candor_ledger::rules::erasure_request::{DECISION, KIND, is_request};
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
-use candor_records::names;
-use candor_records::settings::Retention;
+use candor_records::judge::settings::Retention;
+use candor_records::record::names;
 use candor_records::transcript::role;
 
 use crate::client::Client;

@@ -7,7 +7,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::FieldErrorExt as _;
-use candor_records::schema::RecordKind;
+use candor_records::record::schema::RecordKind;
 
 use crate::client::Client;
 use crate::erase::request::{ErasureRequest, decision_targets};

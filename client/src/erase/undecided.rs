@@ -13,8 +13,8 @@ use candor_ledger::internal::ValueExt as _;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_records::names;
-use candor_records::view::Record;
+use candor_records::record::names;
+use candor_records::record::view::Record;
 
 use super::outcome::Erasure;
 use crate::client::Client;

@@ -5,7 +5,7 @@ use candor_ledger::ids::RequestId;
 use candor_ledger::internal::expiry::RETENTION_REASON;
 use candor_macros::compiled_once;
 use candor_proto::{ErrorCode, record_v1 as wire};
-use candor_records::names;
+use candor_records::record::names;
 use futures::future::join_all;
 
 use crate::client::Client;

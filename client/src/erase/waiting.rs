@@ -13,8 +13,8 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_records::action::Observer;
-use candor_records::schema::field;
+use candor_records::record::action::Observer;
+use candor_records::record::schema::field;
 use tokio::time::Instant;
 
 use crate::client::Client;

@@ -8,8 +8,8 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::observed_model_name;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::Record;
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
 
 use super::id::IdQuery;
 use crate::client::Client;

@@ -7,10 +7,10 @@ use candor_ledger::digest::{TaggedDigest, sha3_256, sha256_parts};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::internal::{TaggedDigestExt as _, name_problem, search_names};
 use candor_ledger::rules::id_name;
-use candor_records::digests::REFERENCES;
-use candor_records::names;
-use candor_records::schema::{Field, Text, field};
-use candor_records::view::Record;
+use candor_records::record::digests::REFERENCES;
+use candor_records::record::names;
+use candor_records::record::schema::{Field, Text, field};
+use candor_records::record::view::Record;
 
 use crate::client::Client;
 use crate::error::Error;

@@ -12,7 +12,7 @@ use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::FieldErrorExt as _;
 use candor_macros::compiled_once;
-use candor_records::phrase::Phrase;
+use candor_records::value::phrase::Phrase;
 use futures::FutureExt as _;
 use futures::future::RemoteHandle;
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::batch_read::{BYTES_MAX, RECORDS_MAX};
-use candor_records::view::Record;
+use candor_records::record::view::Record;
 
 use super::contents::{Candidate, NotSearched};
 use super::filter::{RecordFilter, ResolvedFilter};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use candor_ledger::entry::{Subject, tenant};
-use candor_records::names;
-use candor_records::view::Record;
+use candor_records::record::names;
+use candor_records::record::view::Record;
 
 use crate::client::Client;
 use crate::error::Error;

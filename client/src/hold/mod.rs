@@ -10,9 +10,9 @@ use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_records::names;
-use candor_records::schema::{HoldAction, RecordFields, RecordKind, field};
-use candor_records::view::Record;
+use candor_records::record::names;
+use candor_records::record::schema::{HoldAction, RecordFields, RecordKind, field};
+use candor_records::record::view::Record;
 
 use self::standing::StandingHolds;
 use crate::client::Client;

@@ -7,8 +7,8 @@ use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::internal::FieldErrorExt as _;
 use candor_macros::compiled_once;
-use candor_records::names;
-use candor_records::schema::{HoldAction, RecordFields, RecordKind, field};
+use candor_records::record::names;
+use candor_records::record::schema::{HoldAction, RecordFields, RecordKind, field};
 
 use super::held_person::{PREFIX, held};
 use super::standing::StandingHolds;

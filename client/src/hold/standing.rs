@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_records::schema::{HoldAction, RecordKind, field};
-use candor_records::view::Record;
+use candor_records::record::schema::{HoldAction, RecordKind, field};
+use candor_records::record::view::Record;
 
 use crate::client::Client;
 use crate::error::Error;

@@ -7,8 +7,8 @@ use std::ops::Range;
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::entry::tenant::KEY_FIELD;
 use candor_ledger::ids::Seq;
-use candor_records::label::Label;
-use candor_records::schema::field;
+use candor_records::record::schema::field;
+use candor_records::value::label::Label;
 
 use super::{ImportedFile, KEYED_FIELDS, LABEL_FIELDS, SeenRecord, is_follow_up, step_ids};
 

@@ -9,8 +9,8 @@ use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_records::digests::REFERENCES;
-use candor_records::schema::field;
+use candor_records::record::digests::REFERENCES;
+use candor_records::record::schema::field;
 use futures::future::try_join_all;
 
 use super::ImportCheck;

@@ -11,10 +11,10 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::TaggedDigestExt as _;
 use candor_macros::compiled_once;
-use candor_records::label::Label;
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::Record;
-use candor_records::{names, retraction};
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
+use candor_records::record::{names, retraction};
+use candor_records::value::label::Label;
 
 use crate::client::Client;
 use crate::error::Error;

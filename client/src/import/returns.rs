@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::Subject;
-use candor_records::schema::{RecordKind, field};
+use candor_records::record::schema::{RecordKind, field};
 
 use super::{ImportCheck, ImportedFile, STEP_FIELDS, SeenRecord};
 use crate::record::stored_form::StoredForm;

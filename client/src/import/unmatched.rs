@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_macros::compiled_once;
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::Record;
-use candor_records::{names, retraction};
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
+use candor_records::record::{names, retraction};
 
 use super::case::Facet;
 use super::{ImportCheck, is_follow_up};

@@ -8,7 +8,7 @@ use candor_ledger::fingerprint::{FieldError, Fingerprint};
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{ExpectedIndex, ExpectedPerson, NAMES_MAX_V2, Name};
 use candor_ledger::internal::{FieldErrorExt as _, quoted};
-use candor_records::{lookup, names, privacy};
+use candor_records::record::{lookup, names, privacy};
 
 use crate::anchor::AnchorOptions;
 use crate::request::key_ring::KeyRing;

@@ -19,10 +19,10 @@ use candor_ledger::internal::recovery::Recovery;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_macros::forward_to;
-use candor_records::phrase::Excerpt;
-use candor_records::settings::{Retention, Section, Settings};
+use candor_records::judge::settings::{Retention, Section, Settings};
+use candor_records::record::turn::TurnId;
 use candor_records::transcript::Transcript;
-use candor_records::turn::TurnId;
+use candor_records::value::phrase::Excerpt;
 use candor_report::Bundle;
 
 use crate::cache::compute::Begun;

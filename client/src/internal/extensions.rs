@@ -12,10 +12,9 @@ use candor_ledger::internal::expiry::Stub;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_macros::forward_to;
-use candor_records::privacy::PrivacyPolicy;
+use candor_records::record::privacy::PrivacyPolicy;
 use candor_records::transcript::Transcript;
 
-use crate::Recorded;
 use crate::import::returns::{ExportSurvey, Repetition};
 use crate::record::order::BatchSequence;
 use crate::record::stored_form::StoredForm;
@@ -24,8 +23,8 @@ use crate::transport::call::LastFailure;
 use crate::{
     AnchorOptions, Candidate, CandidateReview, CaseSet, Deduplicator, Delivery, ErasureGuard,
     ErasureTarget, Error, Fields, Follower, ImportCheck, ImportedFile, NewRecord, PageError,
-    Parameters, PersonIds, PreparedRecords, RangeReader, RowChange, RowConflict, SetItem, Source,
-    Story, Unproven,
+    Parameters, PersonIds, PreparedRecords, RangeReader, Recorded, RowChange, RowConflict, SetItem,
+    Source, Story, Unproven,
 };
 
 #[forward_to(AnchorOptions)]

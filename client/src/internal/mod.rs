@@ -11,7 +11,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_macros::{compiled_once, forward_to};
 use candor_proto::internal::backup_state::BackupState;
-use candor_records::names;
+use candor_records::record::names;
 
 pub use self::client_ext::ClientExt;
 pub use self::extensions::*;

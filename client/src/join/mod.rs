@@ -14,9 +14,9 @@ use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::{name_problem, search_names};
 use candor_macros::compiled_once;
-use candor_records::names;
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::Record;
+use candor_records::record::names;
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
 
 use crate::client::Client;
 use crate::error::{Error, Fault, list_cases};

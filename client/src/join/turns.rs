@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use candor_ledger::entry::Subject;
 use candor_macros::compiled_once;
-use candor_records::schema::RecordKind;
-use candor_records::turn::TurnId;
-use candor_records::view::Record;
+use candor_records::record::schema::RecordKind;
+use candor_records::record::turn::TurnId;
+use candor_records::record::view::Record;
 use tokio::time::Instant;
 
 use crate::client::Client;

@@ -7,10 +7,10 @@ use candor_ledger::canonical::{Object, Value};
 use candor_ledger::entry::tenant::PERSONS_FIELD;
 use candor_ledger::entry::{Model, Subject};
 use candor_ledger::rules::ID_FIELDS;
-use candor_records::digests::{self, Keyed};
-use candor_records::names;
-use candor_records::privacy::{self, Storage, USER_FIELD};
-use candor_records::schema::RecordKind;
+use candor_records::record::digests::{self, Keyed};
+use candor_records::record::names;
+use candor_records::record::privacy::{self, Storage, USER_FIELD};
+use candor_records::record::schema::RecordKind;
 
 use super::person::{DeferredPseudonym, person_digest, stated_persons};
 use crate::request::privacy::TenantKey;

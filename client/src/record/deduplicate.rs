@@ -7,8 +7,8 @@ use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::tenant::{self, COMMITMENT_FIELD, KEY_FIELD};
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_macros::compiled_once;
-use candor_records::digests::Keyed;
-use candor_records::schema::{CaptureMethod, field};
+use candor_records::record::digests::Keyed;
+use candor_records::record::schema::{CaptureMethod, field};
 use futures::future::try_join_all;
 
 use crate::client::Client;
@@ -433,7 +433,7 @@ fn source_digest(record: &Object) -> Option<[u8; 32]> {
 
 fn digest(schema: &str, mut record: Object) -> [u8; 32] {
     // Earlier releases stored the same record without them.
-    for note in candor_records::intake::NOTES {
+    for note in candor_records::import::intake::NOTES {
         record.remove(note);
     }
     let text = Value::Object(record).to_text();

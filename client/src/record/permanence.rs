@@ -6,9 +6,9 @@ use std::sync::Mutex;
 
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::internal::TaggedDigestExt as _;
-use candor_records::privacy::PrivacyPolicy;
-use candor_records::schema::field;
-use candor_records::warnings::Warning;
+use candor_records::record::privacy::PrivacyPolicy;
+use candor_records::record::schema::field;
+use candor_records::record::warnings::Warning;
 use candor_runtime::locked;
 
 use crate::request::parsed::ParsedRecord;

@@ -10,7 +10,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::internal::{FieldErrorExt as _, TaggedDigestExt as _, name_problem};
 use candor_macros::compiled_once;
-use candor_records::names;
+use candor_records::record::names;
 
 use crate::client::Client;
 use crate::error::Error;

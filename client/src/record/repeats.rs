@@ -2,10 +2,10 @@
 
 use candor_macros::compiled_once;
 use candor_records::case::Case;
-use candor_records::digests::REFERENCES;
-use candor_records::privacy::ERASABLE_FIELDS_ROLE;
-use candor_records::repeats::{is_override, is_same};
-use candor_records::view::Record;
+use candor_records::case::repeats::{is_override, is_same};
+use candor_records::record::digests::REFERENCES;
+use candor_records::record::privacy::ERASABLE_FIELDS_ROLE;
+use candor_records::record::view::Record;
 
 use super::deduplicate::{ANY_KIND, search_for};
 use super::person::stated_persons;

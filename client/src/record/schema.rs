@@ -2,8 +2,8 @@
 
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::FieldError;
-use candor_records::privacy::PrivacyPolicy;
-use candor_records::schema::field;
+use candor_records::record::privacy::PrivacyPolicy;
+use candor_records::record::schema::field;
 
 use crate::request::parsed::ParsedRecord;
 use crate::request::record::NewRecord;
@@ -73,8 +73,12 @@ impl ParsedRecord {
 impl NewRecord {
     fn check_permanent_fields(&self) -> Result<(), FieldError> {
         let fields = super::conceal::normalize_fields(&self.kind, self.record.clone(), false);
-        let fields =
-            super::conceal::conceal(self, fields, None, candor_records::digests::Keyed::All);
+        let fields = super::conceal::conceal(
+            self,
+            fields,
+            None,
+            candor_records::record::digests::Keyed::All,
+        );
         check(
             self,
             &candor_ledger::canonical::Value::Object(fields).to_text(),
@@ -83,7 +87,7 @@ impl NewRecord {
 
     /// Gives the true cause where a required field is missing only because it became erasable.
     pub(crate) fn explain_missing(&self, violations: &mut [candor_records::Violation]) {
-        let role = candor_records::privacy::ERASABLE_FIELDS_ROLE;
+        let role = candor_records::record::privacy::ERASABLE_FIELDS_ROLE;
         let content = self.contents.iter().find(|content| content.role == role);
         let erasable: serde_json::Value = content
             .and_then(|content| serde_json::from_slice(&content.value).ok())

@@ -12,7 +12,7 @@ use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::audit_v1::Proof;
 use candor_proto::{ErrorCode, record_v1 as wire};
-use candor_records::names;
+use candor_records::record::names;
 use futures::future::try_join_all;
 
 use crate::client::Client;

@@ -5,7 +5,7 @@ use candor_ledger::internal::ValueExt as _;
 use candor_ledger::rules::settings;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_records::settings::{Section, Settings};
+use candor_records::judge::settings::{Section, Settings};
 
 use crate::client::Client;
 use crate::error::Error;

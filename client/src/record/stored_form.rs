@@ -6,7 +6,7 @@ use candor_ledger::codec::{Malformed, Reader, Writer};
 use candor_ledger::entry::tenant::KEY_FIELD;
 use candor_ledger::entry::{Model, Subject};
 use candor_ledger::internal::ObjectExt as _;
-use candor_records::digests::Keyed;
+use candor_records::record::digests::Keyed;
 
 use super::conceal::{conceal, normalize_fields, write_requirements};
 use crate::client::Client;

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Body, Subject};
 use candor_macros::compiled_once;
-use candor_records::label::Label;
-use candor_records::mandate::{Document, Vocabulary};
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::Record;
+use candor_records::judge::mandate::{Document, Vocabulary};
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
+use candor_records::value::label::Label;
 
 use crate::client::Client;
 use crate::error::Error;

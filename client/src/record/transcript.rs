@@ -7,9 +7,9 @@ use candor_ledger::entry::{Body, Subject};
 use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_records::schema::field;
+use candor_records::record::schema::field;
+use candor_records::record::view::Record;
 use candor_records::transcript::{self, Builder, Content, Transcript, UNREADABLE_PREFIX, role};
-use candor_records::view::Record;
 
 use super::batch_read::{Access, Wanted};
 use super::packed::reader::ContentReader;

@@ -1,9 +1,9 @@
 //! The keys by which a gateway links the turns of a conversation.
 
 use candor_ledger::digest::{TaggedDigest, sha3_256};
-use candor_records::names;
-use candor_records::schema::field;
-use candor_records::turn::{KEY_DIGITS, KEY_PREFIX};
+use candor_records::record::names;
+use candor_records::record::schema::field;
+use candor_records::record::turn::{KEY_DIGITS, KEY_PREFIX};
 use hmac::{KeyInit as _, Mac as _, SimpleHmac};
 use sha3::Sha3_256;
 

@@ -9,7 +9,7 @@ use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::SemanticMatch;
 use candor_ledger::fingerprint as ledger;
 use candor_ledger::fingerprint::{ExactFields, FieldError};
-use candor_records::privacy::encode_name;
+use candor_records::record::privacy::encode_name;
 
 use crate::request::parameters::Parameters;
 

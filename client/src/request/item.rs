@@ -7,8 +7,8 @@ use bytes::Bytes;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::SemanticMatch;
 use candor_ledger::fingerprint::{FieldError, Fingerprint, FingerprintFields, Pattern};
-use candor_records::names;
-use candor_records::privacy::encode_name;
+use candor_records::record::names;
+use candor_records::record::privacy::encode_name;
 
 use crate::request::fields::Fields;
 use crate::request::forms;

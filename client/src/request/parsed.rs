@@ -8,11 +8,10 @@ use bytes::Bytes;
 use candor_ledger::canonical::Object;
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::FieldError;
-use candor_records::intake::{self, Intake};
-use candor_records::json::{self, ExactMembers};
-use candor_records::privacy::PrivacyPolicy;
-use candor_records::privacy::intake_policy;
-use candor_records::warnings::Warning;
+use candor_records::import::intake::{self, Intake};
+use candor_records::record::privacy::{PrivacyPolicy, intake_policy};
+use candor_records::record::warnings::Warning;
+use candor_records::value::json::{self, ExactMembers};
 
 use super::record::{NewContent, NewRecord, invalid};
 

@@ -8,11 +8,11 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::internal::search_names;
 use candor_ledger::rules::{Index, model_name, names};
-use candor_records::intake::{self, Intake};
-use candor_records::json::{Exact, ExactMembers, parse_fields};
+use candor_records::import::intake::{self, Intake};
 pub(crate) use candor_records::packing::KEY_ROLE;
-use candor_records::privacy::{ERASABLE_FIELDS_ROLE, PrivacyPolicy};
-use candor_records::schema::RecordFields;
+use candor_records::record::privacy::{ERASABLE_FIELDS_ROLE, PrivacyPolicy};
+use candor_records::record::schema::RecordFields;
+use candor_records::value::json::{Exact, ExactMembers, parse_fields};
 use candor_records::{MappedRecord, schema_of};
 use serde::de::IgnoredAny;
 

@@ -1,7 +1,7 @@
 //! Judges a decision's timeline against the approvals of its models.
 
 use candor_ledger::time::Micros;
-use candor_records::mandate::{Approvals, Judgement};
+use candor_records::judge::mandate::{Approvals, Judgement};
 
 use crate::response::story::Story;
 

@@ -10,7 +10,7 @@ use candor_ledger::proof::TlogProof;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::NodeHash;
-use candor_records::schema::field;
+use candor_records::record::schema::field;
 
 use crate::proof::checkpoint::VerifiedCheckpoint;
 

@@ -8,11 +8,11 @@ use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles;
 use candor_records::case::Case;
-use candor_records::names;
-use candor_records::timeline::Timeline;
-pub use candor_records::timeline::{Chapter, Step};
+use candor_records::judge::timeline::Timeline;
+pub use candor_records::judge::timeline::{Chapter, Step};
+use candor_records::record::names;
+use candor_records::record::view::{Record, Revision, seconds};
 use candor_records::transcript::{Builder, Captions, Content, TerminalText, Transcript};
-use candor_records::view::{Record, Revision, seconds};
 
 use crate::response::recorded::{RecordContent, Recorded};
 use crate::response::report::ComplianceReport;

@@ -8,8 +8,8 @@ use candor_ledger::evidence::{Claim, Evidence, EvidenceBuilder, EvidenceError};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
 use candor_ledger::tree::NodeHash;
-use candor_records::schema::{HoldAction, RecordKind, field};
-use candor_records::timeline::irregular_model_events;
+use candor_records::judge::timeline::irregular_model_events;
+use candor_records::record::schema::{HoldAction, RecordKind, field};
 
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::request::record::KEY_ROLE;

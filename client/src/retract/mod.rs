@@ -6,8 +6,8 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
-use candor_records::retraction::{self, ENTRIES_FIELD, KIND};
-use candor_records::schema::field;
+use candor_records::record::retraction::{self, ENTRIES_FIELD, KIND};
+use candor_records::record::schema::field;
 use candor_records::schema_of;
 use futures::future::try_join_all;
 use serde_json::json;
@@ -100,7 +100,7 @@ impl Client {
         options: ChangeOptions,
     ) -> Result<(), Error> {
         for (field, name) in [("reason", reason), ("approver", approver)] {
-            if let Err(problem) = candor_records::names::check(name) {
+            if let Err(problem) = candor_records::record::names::check(name) {
                 return Err(FieldError { field, problem }.into());
             }
         }

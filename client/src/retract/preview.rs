@@ -7,8 +7,8 @@ use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
-use candor_records::names::display_subject;
-use candor_records::retraction::is_binding;
+use candor_records::record::names::display_subject;
+use candor_records::record::retraction::is_binding;
 
 use super::runs::RunRecords;
 use crate::client::Client;

@@ -12,8 +12,8 @@ use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::Record;
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
 use serde_json::json;
 
 use crate::client::Client;

@@ -8,8 +8,8 @@ use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::FieldErrorExt as _;
-use candor_records::inventory::Inventory;
-use candor_records::view::Record;
+use candor_records::case::inventory::Inventory;
+use candor_records::record::view::Record;
 
 /// Records of one case that may belong to a person. They are neither erased nor disclosed unasked.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,10 +13,10 @@ use candor_ledger::internal::{name_problem, search_names};
 use candor_ledger::rules::id_name;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_records::action::{Link, Observer};
-use candor_records::names;
-use candor_records::schema::{CaptureMethod, RecordKind, field};
-use candor_records::view::Record;
+use candor_records::record::action::{Link, Observer};
+use candor_records::record::names;
+use candor_records::record::schema::{CaptureMethod, RecordKind, field};
+use candor_records::record::view::Record;
 
 use crate::client::Client;
 use crate::error::Error;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_records::inventory::Inventory;
-use candor_records::view::Record;
+use candor_records::case::inventory::Inventory;
+use candor_records::record::view::Record;
 
 use self::candidate::Candidate;
 use self::policy::Link;

@@ -12,10 +12,10 @@ use candor_ledger::ids::Seq;
 use candor_ledger::internal::{HASHED_DECISION, ValueExt as _};
 use candor_ledger::rules::erasure_request::{KIND, is_request};
 use candor_ledger::rules::id_name;
-use candor_records::names;
-use candor_records::schema::field;
-use candor_records::turn::{KEY_DIGITS, KEY_PREFIX};
-use candor_records::view::Record;
+use candor_records::record::names;
+use candor_records::record::schema::field;
+use candor_records::record::turn::{KEY_DIGITS, KEY_PREFIX};
+use candor_records::record::view::Record;
 
 use crate::client::Client;
 use crate::error::Error;

@@ -7,8 +7,8 @@ use candor_ledger::ids::Seq;
 use candor_ledger::internal::name_problem;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
-use candor_records::lineage::{Follow, Lineage};
-use candor_records::schema::{CaptureMethod, RecordKind, field};
+use candor_records::case::lineage::{Follow, Lineage};
+use candor_records::record::schema::{CaptureMethod, RecordKind, field};
 
 use super::id::CaseSet;
 use super::links::branches::Branches;

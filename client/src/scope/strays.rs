@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::internal::name_problem;
 use candor_macros::compiled_once;
-use candor_records::action::is_shareable_session;
-use candor_records::names;
-use candor_records::schema::{CaptureMethod, RecordKind, field};
-use candor_records::view::Record;
+use candor_records::record::action::is_shareable_session;
+use candor_records::record::names;
+use candor_records::record::schema::{CaptureMethod, RecordKind, field};
+use candor_records::record::view::Record;
 
 use super::links::aliases::persons;
 use super::links::calls::{call_ids, has_matter};

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_proto::ErrorCode;
-use candor_records::inventory::Inventory;
-use candor_records::lineage::{Division, Follow, Lineage, is_turn};
-use candor_records::schema::RecordKind;
-use candor_records::turn::TurnMarks;
-use candor_records::view::Record;
+use candor_records::case::inventory::Inventory;
+use candor_records::case::lineage::{Division, Follow, Lineage, is_turn};
+use candor_records::record::schema::RecordKind;
+use candor_records::record::turn::TurnMarks;
+use candor_records::record::view::Record;
 
 use super::{inventory_of, records_of};
 use crate::client::Client;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
-use candor_records::files::linked_by;
-use candor_records::lineage::is_turn;
-use candor_records::schema::field;
+use candor_records::case::lineage::is_turn;
+use candor_records::record::schema::field;
+use candor_records::record::view::Record;
 use candor_records::transcript::role;
-use candor_records::view::Record;
+use candor_records::transcript::uploads::linked_by;
 
 use super::candidate::{Candidate, CandidateReason, CandidateReview};
 use super::links::aliases::{Partition, persons};

@@ -3,8 +3,8 @@
 use std::io::Write as _;
 use std::ops::ControlFlow;
 
-use candor_records::file::RowReader;
-use candor_records::privacy::PrivacyPolicy;
+use candor_records::import::file::RowReader;
+use candor_records::record::privacy::PrivacyPolicy;
 use candor_records::{Mapper, Mapping};
 
 /// Checks that every row of a file becomes a record or an error, as in `candor record import`.

@@ -49,7 +49,7 @@ const FOREIGN_PARSERS: [&str; 5] = [
     "ledger/records/src/transcript/body.rs",
     "ledger/records/src/transcript/message.rs",
     "ledger/records/src/transcript/stream.rs",
-    "ledger/records/src/wire/",
+    "ledger/records/src/transcript/wire/",
 ];
 
 /// Returns whether a line calls one of `Record`'s untyped accessors with a literal name.
@@ -76,7 +76,9 @@ fn stored_records_are_read_through_their_types() {
 
         for (number, line) in super::code_lines(&text) {
             if looks_up_by_literal(line) {
-                violations.push(format!("{path}:{number}: use `candor_records::schema`"));
+                violations.push(format!(
+                    "{path}:{number}: use `candor_records::record::schema`"
+                ));
             }
         }
     }

@@ -4,8 +4,8 @@
 use std::io::Write as _;
 use std::ops::ControlFlow;
 
-use candor_records::file::{Row, RowReader};
-use candor_records::privacy::{Fields, PrivacyPolicy};
+use candor_records::import::file::{Row, RowReader};
+use candor_records::record::privacy::{Fields, PrivacyPolicy};
 use candor_records::{Mapper, Mapping, PRESETS, apply_aliases};
 use serde_json::{Map, Value, json};
 

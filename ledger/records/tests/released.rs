@@ -2,8 +2,8 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use candor_ledger::digest::{TaggedDigest, sha3_256};
-use candor_records::json::to_canonical;
-use candor_records::privacy::{Fields, PrivacyPolicy, Storage};
+use candor_records::record::privacy::{Fields, PrivacyPolicy, Storage};
+use candor_records::value::json::to_canonical;
 use candor_records::{Verdict, check, schema_of};
 use candor_schemas::{COMMON, SCHEMAS, TENANT, added};
 use serde_json::{Map, Value, json};

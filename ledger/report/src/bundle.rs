@@ -10,8 +10,8 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{Excerpt, LEAF_LEN, Leaf, RunProof, Slice};
 use candor_ledger::internal::{base64, parse_base64};
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
-use candor_records::layout::Layout;
-use candor_records::names;
+use candor_records::record::layout::Layout;
+use candor_records::record::names;
 use candor_records::transcript::{Block, Transcript};
 use serde::{Deserialize, Serialize};
 

@@ -12,9 +12,9 @@ use candor_ledger::internal::clock::EntryDate;
 use candor_ledger::internal::without_bom;
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding};
-use candor_records::findings::violations;
-use candor_records::mandate::Rating;
-use candor_records::schema::field;
+use candor_records::judge::findings::violations;
+use candor_records::judge::mandate::Rating;
+use candor_records::record::schema::field;
 use serde::{Deserialize, Serialize};
 
 use crate::bundle::{Bundle, Completeness, Span, StatedTexts};

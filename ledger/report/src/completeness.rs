@@ -16,7 +16,7 @@ use candor_ledger::index::{By, Group, LEAF_LEN, Leaf, Name, Selector, starts_rul
 use candor_ledger::internal::ProvedExpiries;
 use candor_ledger::rules::roles;
 use candor_ledger::verify::Finding;
-use candor_records::layout::Layout;
+use candor_records::record::layout::Layout;
 
 use crate::bundle::{Completeness, RunSlices};
 use crate::cases::Selection;

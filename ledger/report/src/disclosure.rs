@@ -7,8 +7,8 @@ use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::ContentsExt as _;
 use candor_ledger::verify::Finding;
-use candor_records::layout::Layout;
-use candor_records::view::Record;
+use candor_records::record::layout::Layout;
+use candor_records::record::view::Record;
 
 use crate::Failure;
 use crate::bundle::Bundle;

@@ -6,10 +6,10 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::case::Case;
-use candor_records::mandate::Approvals;
-use candor_records::names;
-use candor_records::schema::{ModelEvent, RecordKind, field};
-use candor_records::view::Record;
+use candor_records::judge::mandate::Approvals;
+use candor_records::record::names;
+use candor_records::record::schema::{ModelEvent, RecordKind, field};
+use candor_records::record::view::Record;
 use serde_json::{Value, json};
 
 /// The state of a case or a model version after the last entry that a file has of it.

@@ -8,7 +8,7 @@ use candor_ledger::internal::caveat::Caveat;
 use candor_ledger::internal::quoted;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::{ExpectedEvidence, Outcome, Report, verify_evidence_with_contents};
-use candor_records::evidence_set::EvidenceSet;
+use candor_records::case::evidence_set::EvidenceSet;
 
 use crate::contents::{CaseContents, ShownContents, StatedTexts};
 use crate::entries::own_entries;

@@ -12,9 +12,9 @@ use candor_ledger::internal::expiry::{
     self, CACHED, Count, ExpiryRecord, REQUESTS, Totals, VIOLATION,
 };
 use candor_ledger::time::Micros;
-use candor_records::layout::Layout;
-use candor_records::mandate::Rating;
-use candor_records::settings::{Section, Settings};
+use candor_records::judge::mandate::Rating;
+use candor_records::judge::settings::{Section, Settings};
+use candor_records::record::layout::Layout;
 use serde_json::{Value, json};
 
 use crate::scope::Scope;

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use candor_records::mandate::{Question, Rating};
+use candor_records::judge::mandate::{Question, Rating};
 use serde::{Deserialize, Serialize};
 
 use crate::strays::Count;

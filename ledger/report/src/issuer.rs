@@ -1,7 +1,7 @@
 //! Who a report is from, and the time zone of its dates.
 
 use candor_ledger::time::Micros;
-use candor_records::zone::Zone;
+use candor_records::value::zone::Zone;
 use serde::{Deserialize, Serialize};
 
 /// The name under which a ledger on one machine records. It means nothing to an outsider.

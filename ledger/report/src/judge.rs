@@ -1,11 +1,11 @@
 //! Judges the cases of a report.
 
 use candor_ledger::entry::Subject;
-use candor_records::findings::{Cause, Step};
-use candor_records::layout::Layout;
-use candor_records::mandate::{
+use candor_records::judge::findings::{Cause, Step};
+use candor_records::judge::mandate::{
     Question, Rating, judge_under, rests_on_retraction, retracted_violations_under,
 };
+use candor_records::record::layout::Layout;
 
 use crate::cases::{Case, ModelName, Selection, approver_list};
 use crate::completeness;

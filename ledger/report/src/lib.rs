@@ -44,7 +44,7 @@ pub use bundle::{
     Bundle, Completeness, Content, ENTRIES_MAX, Gap, REPORT_LEN_MAX, Remark, Span, Table, Topic,
     Unverified, Withheld, is_html,
 };
-pub use candor_records::evidence_set::EvidenceSet;
+pub use candor_records::case::evidence_set::EvidenceSet;
 pub use cases::{DETAILED_MAX, ModelName};
 pub use coverage::coverage_json;
 pub use ending::{Ending, later_change_warning};
@@ -53,12 +53,11 @@ pub use expired::{Expired, expired_json};
 pub use issued::not_issued;
 pub use issuer::{Issuer, LocalZone};
 pub use outline::Outline;
-pub use page::{TRANSCRIPT_STYLE, TimelinePage, TranscriptView, has_reasons};
-pub use page::{evidence_file_name, timeline_html};
-pub use scope::bare_id;
-pub use scope::{Expected, Scope};
-pub use verdict::verify_with_cases;
-pub use verdict::{CaseSummary, Verification, verify};
+pub use page::{
+    TRANSCRIPT_STYLE, TimelinePage, TranscriptView, evidence_file_name, has_reasons, timeline_html,
+};
+pub use scope::{Expected, Scope, bare_id};
+pub use verdict::{CaseSummary, Verification, verify, verify_with_cases};
 
 /// A reason why a bundle cannot be used.
 type Failure = Box<Finding>;

@@ -11,8 +11,9 @@ use candor_ledger::index::{
 use candor_ledger::internal::{TaggedDigestExt as _, escape, quoted};
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding};
-use candor_records::names::{self as spelled, person_spellings};
-use candor_records::privacy::pseudonym;
+use candor_records::record::names as spelled;
+use candor_records::record::names::person_spellings;
+use candor_records::record::privacy::pseudonym;
 use serde::{Deserialize, Serialize};
 
 use crate::{Failure, unreadable};

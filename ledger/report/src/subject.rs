@@ -5,11 +5,11 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::internal::ContentsExt as _;
-use candor_records::lineage::is_turn;
-use candor_records::names;
-use candor_records::schema::field;
+use candor_records::case::lineage::is_turn;
+use candor_records::record::names;
+use candor_records::record::schema::field;
+use candor_records::record::view::Record;
 use candor_records::transcript::role;
-use candor_records::view::Record;
 
 use crate::entries::own_entries;
 use crate::scope::bare_id;

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::Outcome;
-use candor_records::mandate::{Answer, Rating};
-use candor_records::timeline::Timeline;
+use candor_records::judge::mandate::{Answer, Rating};
+use candor_records::judge::timeline::Timeline;
 use serde_json::Value;
 
 use crate::bundle::LATEST_LAYOUT;
@@ -42,21 +42,20 @@ const RELEASED_LAYOUT: u32 = 6;
 /// The code that decides the bytes of the released layouts, below `ledger/`, with the digests of
 /// [`significant_code`].
 /// The stored reports have nearly every sentence, but no report can have every rule.
-const RELEASED_SOURCES: [(&str, &str); 18] = [
+const RELEASED_SOURCES: [(&str, &str); 17] = [
     ("verify/src/format/escape.rs", "80bac3b2d1bb"),
     ("schemas/json/common-1.json", "07675935b8cc"),
     ("schemas/json/decision-1.json", "03785bbe17ec"),
     ("schemas/json/inference-1.json", "75d95b2ee166"),
-    ("records/src/case.rs", "8b1a0587457d"),
-    ("records/src/lifecycle.rs", "d1e1ead39ce9"),
-    ("records/src/mandate", "2bf245792790"),
-    ("records/src/retraction.rs", "6e950c6b6859"),
-    ("records/src/review.rs", "07184f9a27c5"),
-    ("records/src/schema/types.rs", "4fd523833fab"),
-    ("records/src/timeline", "a20e42ea572e"),
+    ("records/src/case/mod.rs", "8b1a0587457d"),
+    ("records/src/record/lifecycle.rs", "d1e1ead39ce9"),
+    ("records/src/judge/mandate", "2bf245792790"),
+    ("records/src/record/retraction.rs", "6e950c6b6859"),
+    ("records/src/case/review.rs", "07184f9a27c5"),
+    ("records/src/record/schema/types.rs", "4fd523833fab"),
+    ("records/src/judge/timeline", "a20e42ea572e"),
     ("records/src/transcript", "827b7479c387"),
-    ("records/src/view.rs", "1e3d21cbb7e4"),
-    ("records/src/wire", "d136b10087b5"),
+    ("records/src/record/view.rs", "1e3d21cbb7e4"),
     ("report/src/cases.rs", "ede20e49686e"),
     ("report/src/contents/case.rs", "0cbb8a3a25aa"),
     ("report/src/judge.rs", "1e0bc2031961"),
@@ -233,13 +232,20 @@ fn the_code_behind_layout_1_is_unchanged() {
     );
 }
 
+/// The modules in those directories that no report shows anything of.
+const UNPINNED: [&str; 4] = ["quotes", "response_words", "tests", "uploads"];
+
 /// Returns a file or directory without comments, imports, indentation and tests. Of a schema it
 /// returns the names of the fields, because only a field outside it can be erasable.
 fn significant_code(path: &Path) -> String {
     if path.is_dir() {
         let files = fs::read_dir(path).unwrap().map(|file| file.unwrap().path());
         let mut files: Vec<_> = files
-            .filter(|file| file.file_stem().unwrap() != "tests")
+            .filter(|file| {
+                !UNPINNED
+                    .iter()
+                    .any(|name| file.file_stem().unwrap() == *name)
+            })
             .collect();
         files.sort();
         return files.iter().map(|file| significant_code(file)).collect();

@@ -21,11 +21,11 @@ use candor_ledger::verify::{
     CheckpointVerdict, Fault, Finding, Judgement, Outcome, Report, Tests, Verdict,
     verify_checkpoint,
 };
-use candor_records::layout::Layout;
-use candor_records::lineage::is_turn;
-use candor_records::mandate::{Answer, Question, Rating};
-use candor_records::review::Review;
-use candor_records::timeline::seconds;
+use candor_records::case::lineage::is_turn;
+use candor_records::case::review::Review;
+use candor_records::judge::mandate::{Answer, Question, Rating};
+use candor_records::judge::timeline::seconds;
+use candor_records::record::layout::Layout;
 
 use crate::bundle::{Bundle, Completeness, LATEST_LAYOUT};
 use crate::case_file::{self, CaseTally};

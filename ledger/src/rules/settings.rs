@@ -1,5 +1,5 @@
 //! The records of a tenant's settings. Nodes check on admission who may write one, and its outer
-//! form. `candor_records::settings` reads their values, and expiry reads the section `retention`.
+//! form. `candor_records::judge::settings` reads their values, and expiry reads the section `retention`.
 
 use candor_verify::canonical::{Object, Value};
 use candor_verify::entry::{Entry, RecordAdd, Subject};

@@ -10,8 +10,8 @@ use candor_ledger::replay::{ReadEntry, RecordText, Replay};
 use candor_ledger::rules::{roles, settings};
 use candor_ledger::tree::NodeHash;
 use candor_ledger::verify::{Fault, Finding};
-use candor_records::expiry::is_context;
-use candor_records::schema::RecordKind;
+use candor_records::judge::expiry::is_context;
+use candor_records::record::schema::RecordKind;
 
 use super::blocks::{Block, Blocks};
 use super::{DeclaredEntries, KnownExpiries, check_counts};

@@ -115,7 +115,7 @@ impl DeclaredEntries {
 }
 
 /// Compares a declaration's counts with its entries. `context` has the earlier entries that
-/// [`candor_records::expiry::is_context`] selects.
+/// [`candor_records::judge::expiry::is_context`] selects.
 pub(crate) fn check_counts(
     declared: &Declared,
     counted: &[Entry],
@@ -125,7 +125,7 @@ pub(crate) fn check_counts(
     let context = context
         .iter()
         .filter(|entry| entry.tenant == declared.tenant);
-    let actual = candor_records::expiry::count(context, first_list, counted);
+    let actual = candor_records::judge::expiry::count(context, first_list, counted);
     let stated = &declared.declaration.counts;
     if actual == *stated {
         return None;

@@ -9,7 +9,7 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::internal::expiry::{Accounting, Declared, Expiring, Expiry, ExpiryRecord, Stub};
 use candor_ledger::rules::{EvolveError, ViewError};
 use candor_ledger::verify::{Fault, Finding};
-use candor_records::expiry::is_context;
+use candor_records::judge::expiry::is_context;
 use serde::{Deserialize, Serialize};
 
 use super::rules;

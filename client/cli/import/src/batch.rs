@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use candor_client::internal::{ClientExt as _, StoredForm};
 use candor_client::{Client, NewRecord};
-use candor_records::file::{PackedRow, Row};
-use candor_records::schema::{RecordKind, field};
+use candor_records::import::file::{PackedRow, Row};
+use candor_records::record::schema::{RecordKind, field};
 use candor_records::{MappedRecord, MappedRow};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;

@@ -11,9 +11,9 @@ use candor_client::internal::{
 use candor_client::{Client, Error, ImportCheck, ImportedFile, NewRecord, RowChange, RowConflict};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
-use candor_records::file::Row;
+use candor_records::import::file::Row;
 
-use candor_records::schema::{RecordKind, field};
+use candor_records::record::schema::{RecordKind, field};
 
 use crate::batch::{Batch, RowSource};
 use crate::input::Input;

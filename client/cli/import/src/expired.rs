@@ -8,7 +8,7 @@ use candor_client::internal::ClientExt as _;
 use candor_client::{Client, Error, NewRecord, Search};
 use candor_ledger::entry::Subject;
 use candor_ledger::internal::expiry::{self, CACHED, Declaration, ExpiryRecord, REQUESTS};
-use candor_records::schema::{RecordKind, field};
+use candor_records::record::schema::{RecordKind, field};
 
 /// The newest month of which a case has expired, by the model's stored name.
 #[derive(Default)]

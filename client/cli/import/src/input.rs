@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, anyhow, bail};
 use candor_ledger::escape::escaped;
-use candor_records::file::{Container, FILE_BYTES_MAX, Layout, Row, RowReader};
+use candor_records::import::file::{Container, FILE_BYTES_MAX, Layout, Row, RowReader};
 use candor_records::{MappedRow, Mapper, Mapping};
 
 /// The rows that are listed with their problem. Any more are only counted, to bound memory.

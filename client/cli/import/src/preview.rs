@@ -5,8 +5,9 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use candor_client::{Client, NewRecord};
-use candor_records::privacy::{self, PrivacyPolicy, Storage};
-use candor_records::{MappedRecord, Mapping, Source, persons};
+use candor_records::record::persons;
+use candor_records::record::privacy::{self, PrivacyPolicy, Storage};
+use candor_records::{MappedRecord, Mapping, Source};
 use serde_json::{Value, json};
 
 use crate::Reporter;

@@ -11,7 +11,7 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKe
 use candor_client::internal::{ClientExt as _, NewRecordExt as _, StoredForm};
 use candor_client::{Client, NewRecord};
 use candor_ledger::codec::{Malformed, Reader, Writer};
-use candor_records::file::PackedRow;
+use candor_records::import::file::PackedRow;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 

@@ -16,8 +16,8 @@ use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::RULES_V2;
-use candor_records::schema::field;
-use candor_records::view::Record;
+use candor_records::record::schema::field;
+use candor_records::record::view::Record;
 
 use crate::common::output;
 use crate::common::session::Connection;

@@ -7,8 +7,8 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 use candor_client::internal::{Answers, DeliveryExt as _, PersonIdsExt as _, recipient_rows};
 use candor_client::{Delivery, PersonIds};
-use candor_records::file::spreadsheet;
-use candor_records::timeline::seconds;
+use candor_records::import::file::spreadsheet;
+use candor_records::judge::timeline::seconds;
 use clap::Args;
 use serde_json::{Value, json};
 

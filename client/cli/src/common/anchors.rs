@@ -13,7 +13,7 @@ use candor_ledger::evidence::{Evidence, EvidenceFile};
 use candor_ledger::head::Head;
 use candor_ledger::note::Note;
 use candor_ledger::verify::{ExpectedEvidence, Outcome};
-use candor_records::credentials;
+use candor_records::record::credentials;
 pub(crate) use candor_services::files::read_certificate;
 use clap::Args;
 

@@ -13,7 +13,7 @@ use candor_ledger::entry::{Entry, Subject, tenant};
 use candor_ledger::export::ENTRIES_FILE;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::is_indexed;
-use candor_records::schema::RecordKind;
+use candor_records::record::schema::RecordKind;
 
 /// Beyond this many cases, only those with a further review or retraction are read.
 const READ_ALL_MAX: usize = 100;

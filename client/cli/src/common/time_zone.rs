@@ -1,7 +1,7 @@
 //! The user's time zone.
 
 use candor_ledger::time::Micros;
-use candor_records::zone::Zone;
+use candor_records::value::zone::Zone;
 
 /// Parses the value of a flag, which may be `local`.
 pub(crate) fn parse(text: &str) -> Result<Zone, String> {

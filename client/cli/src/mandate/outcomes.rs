@@ -6,8 +6,8 @@ use anyhow::ensure;
 use candor_client::internal::ClientExt as _;
 use candor_client::{ChangeOptions, NewRecord};
 use candor_ledger::escape::escaped;
-use candor_records::mandate::Vocabulary;
-use candor_records::schema::field;
+use candor_records::judge::mandate::Vocabulary;
+use candor_records::record::schema::field;
 use clap::Args;
 
 use super::trial::is_approver;

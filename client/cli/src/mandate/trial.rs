@@ -8,8 +8,8 @@ use candor_client::{Client, Search};
 use candor_ledger::entry::{Model, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::rules::roles::{NOW, Role};
-use candor_records::mandate::{Mandate, Preview, Rating};
-use candor_records::settings::Approvers;
+use candor_records::judge::mandate::{Mandate, Preview, Rating};
+use candor_records::judge::settings::Approvers;
 use serde_json::{Value, json};
 
 pub(super) struct Trial {

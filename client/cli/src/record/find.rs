@@ -13,9 +13,10 @@ use candor_ledger::entry::{Body, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
-use candor_records::phrase::Phrase;
-use candor_records::zone::Zone;
-use candor_records::{names, parse_timestamp};
+use candor_records::parse_timestamp;
+use candor_records::record::names;
+use candor_records::value::phrase::Phrase;
+use candor_records::value::zone::Zone;
 use clap::Args;
 use serde_json::{Map, Value, json};
 
@@ -312,7 +313,7 @@ fn names_as_typed(recorded: &Recorded) -> Map<String, Value> {
         return Map::new();
     };
 
-    let stored = candor_records::json::from_canonical(&record.record);
+    let stored = candor_records::value::json::from_canonical(&record.record);
     let mut typed = names::display_fields(&record.kind, &record.record);
     typed.retain(|field, value| stored.get(field) != Some(value));
     typed

@@ -6,8 +6,8 @@ use anyhow::ensure;
 use candor_client::internal::ClientExt as _;
 use candor_client::{Client, ErrorCode, HoldChange};
 use candor_ledger::entry::{Body, Subject};
-use candor_records::names::{self, display_subject};
-use candor_records::schema::field;
+use candor_records::record::names::{self, display_subject};
+use candor_records::record::schema::field;
 use clap::{Args, Subcommand};
 use serde_json::json;
 

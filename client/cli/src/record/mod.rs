@@ -9,9 +9,9 @@ use candor_client::{ChangeOptions, Client, NewRecord, Recorded};
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
-use candor_records::json::{Exact, parse_fields};
-use candor_records::schema::RecordKind;
-use candor_records::{typed, warnings};
+use candor_records::record::schema::RecordKind;
+use candor_records::record::{typed, warnings};
+use candor_records::value::json::{Exact, parse_fields};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -185,7 +185,7 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
     output.print(recorded_json(&recorded), || {
         format!(
             "recorded   {}\n{}",
-            candor_records::names::display_subject(&recorded.entry.subject),
+            candor_records::record::names::display_subject(&recorded.entry.subject),
             recorded_text(&recorded)
         )
     })

@@ -10,9 +10,9 @@ use candor_client::Client;
 use candor_client::internal::ClientExt as _;
 use candor_client::internal::find::{Hit, PhraseReport, PhraseSearch};
 use candor_ledger::escape::escaped;
-use candor_records::names;
-use candor_records::phrase::Excerpt;
-use candor_records::zone::Zone;
+use candor_records::record::names;
+use candor_records::value::phrase::Excerpt;
+use candor_records::value::zone::Zone;
 use indicatif::{HumanDuration, ProgressBar, ProgressStyle};
 use serde_json::{Value, json};
 

@@ -11,9 +11,9 @@ use candor_client::{ChangeOptions, Client, Recorded, RetractionPreview, Retracti
 use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
-use candor_records::names;
-use candor_records::retraction::{is_imported, is_retractable};
-use candor_records::view::Record;
+use candor_records::record::names;
+use candor_records::record::retraction::{is_imported, is_retractable};
+use candor_records::record::view::Record;
 use clap::{ArgGroup, Args};
 use serde_json::json;
 

@@ -13,10 +13,10 @@ use candor_client::{Client, ErrorCode, Gap, Recorded, Search, Story};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::rules::ID_FIELDS;
-use candor_records::privacy::encode_name;
-use candor_records::schema::field::CANDOR_STRAY;
+use candor_records::record::privacy::encode_name;
+use candor_records::record::schema::field::CANDOR_STRAY;
+use candor_records::record::view::Record;
 use candor_records::transcript::Transcript;
-use candor_records::view::Record;
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -411,7 +411,7 @@ fn add_readers(readers: &[Reader], fields: &mut Value, text: &mut Lines) {
         text.push(format_args!(
             "{} {how} the contents, last at {}",
             escaped(actor),
-            candor_records::timeline::seconds(*last)
+            candor_records::judge::timeline::seconds(*last)
         ));
         list.push(json!({ "actor": actor, "how": how, "last": last.to_string() }));
     }

@@ -9,9 +9,9 @@ use candor_ledger::entry::{Body, Subject};
 use candor_ledger::time::Micros;
 use candor_local::Cluster;
 use candor_node::api::principal::Right;
-use candor_records::json::to_canonical;
+use candor_records::judge::settings::Section;
 use candor_records::schema_of;
-use candor_records::settings::Section;
+use candor_records::value::json::to_canonical;
 use serde_json::{Value, json};
 
 use crate::common::single_node;

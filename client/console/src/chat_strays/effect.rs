@@ -6,10 +6,10 @@ use candor_client::internal::is_remark;
 use candor_ledger::entry::{Entry, tenant};
 use candor_ledger::ids::Seq;
 use candor_records::case::Case;
-use candor_records::findings::violations;
-use candor_records::mandate::{Judgement, Rating};
-use candor_records::schema::field;
-use candor_records::view::Record;
+use candor_records::judge::findings::violations;
+use candor_records::judge::mandate::{Judgement, Rating};
+use candor_records::record::schema::field;
+use candor_records::record::view::Record;
 
 use super::Strays;
 use crate::governance::Judge;

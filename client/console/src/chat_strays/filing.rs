@@ -11,12 +11,12 @@ use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::ValueExt as _;
 use candor_records::case::Case;
-use candor_records::findings::violations;
-use candor_records::mandate::Question;
-use candor_records::names;
-use candor_records::privacy::{Storage, storage_in_entry};
-use candor_records::schema::{CaptureMethod, field};
-use candor_records::view::Record;
+use candor_records::judge::findings::violations;
+use candor_records::judge::mandate::Question;
+use candor_records::record::names;
+use candor_records::record::privacy::{Storage, storage_in_entry};
+use candor_records::record::schema::{CaptureMethod, field};
+use candor_records::record::view::Record;
 use candor_runtime::now;
 
 use super::effect::Effect;

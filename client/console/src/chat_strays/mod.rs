@@ -9,8 +9,8 @@ use candor_client::Client;
 use candor_client::internal::{self, Link, Verb};
 use candor_ledger::entry::Entry;
 use candor_ledger::rules::{roles, settings};
-use candor_records::schema::RecordKind;
-use candor_records::view::Record;
+use candor_records::record::schema::RecordKind;
+use candor_records::record::view::Record;
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::time::Micros;
 use candor_records::case::Case;
-use candor_records::findings::{Cause, Kind, basis_of, violations};
-use candor_records::mandate::{Finding, Judgement, Question};
-use candor_records::view::Record;
+use candor_records::judge::findings::{Cause, Kind, basis_of, violations};
+use candor_records::judge::mandate::{Finding, Judgement, Question};
+use candor_records::record::view::Record;
 
 use super::Monitor;
 use super::causes::CauseScan;

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use candor_ledger::ids::Seq;
 use candor_records::case::Case;
-use candor_records::findings::{Cause, Kind, UNVERSIONED};
+use candor_records::judge::findings::{Cause, Kind, UNVERSIONED};
 
 use super::store::{Breach, DETAILS_MAX, Facts, FindingStatus, FindingStore, Member, SharedCases};
 use crate::counts::pluralize;

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use candor_client::Client;
 use candor_ledger::entry::Entry;
 use candor_records::case::Case;
-use candor_records::findings::{Cause, Kind};
-use candor_records::label::Label;
-use candor_records::mandate::Rating;
-use candor_records::review::ReviewAction;
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::{Record, seconds};
+use candor_records::case::review::ReviewAction;
+use candor_records::judge::findings::{Cause, Kind};
+use candor_records::judge::mandate::Rating;
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::{Record, seconds};
+use candor_records::value::label::Label;
 use tokio::task::block_in_place;
 
 use super::cases::OPEN_MAX;

@@ -8,8 +8,8 @@ use anyhow::{Context as _, ensure};
 use candor_client::Client;
 use candor_client::internal::ClientExt as _;
 use candor_ledger::escape::escaped;
-use candor_records::findings::{Action, Remedy};
-use candor_records::settings::Settings;
+use candor_records::judge::findings::{Action, Remedy};
+use candor_records::judge::settings::Settings;
 use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray, UInt64Array};
 use serde_json::json;
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
-use candor_records::findings::Kind;
-use candor_records::settings::MessageFormat;
+use candor_records::judge::findings::Kind;
+use candor_records::judge::settings::MessageFormat;
 use candor_runtime::{Backoff, now};
 use candor_storage::file;
 use reqwest::StatusCode;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use candor_client::Client;
 use candor_ledger::entry::{Entry, Subject};
-use candor_records::findings::{Action, KIND, Kind, Step};
+use candor_records::judge::findings::{Action, KIND, Kind, Step};
 use tokio::task::block_in_place;
 
 use super::steps::{self, StepDraft};

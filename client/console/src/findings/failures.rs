@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
-use candor_records::findings::{Cause, Kind, Step};
+use candor_records::judge::findings::{Cause, Kind, Step};
 use candor_runtime::now;
 use candor_storage::file;
 

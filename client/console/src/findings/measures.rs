@@ -6,8 +6,8 @@ use std::path::Path;
 use candor_client::Client;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
-use candor_records::findings::{FindingState, Kind, Step};
-use candor_records::mandate::{Approvals, Rating};
+use candor_records::judge::findings::{FindingState, Kind, Step};
+use candor_records::judge::mandate::{Approvals, Rating};
 use tokio::task::block_in_place;
 
 use super::failed_tests::FailedTests;

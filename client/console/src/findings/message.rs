@@ -5,7 +5,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use candor_records::settings::MessageFormat;
+use candor_records::judge::settings::MessageFormat;
 use candor_runtime::now;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use serde_json::{Value, json};

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use candor_ledger::time::Micros;
-use candor_records::findings::Kind;
+use candor_records::judge::findings::Kind;
 use candor_runtime::now;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;

@@ -1,7 +1,7 @@
 //! Findings: what needs a person's attention, who is notified, and what was done about it.
 //!
 //! Like verdicts, findings are derived from the replica, so the console needs no right to write.
-//! Their history is in the ledger, under the name of whoever acted: see [`candor_records::findings`].
+//! Their history is in the ledger, under the name of whoever acted: see [`candor_records::judge::findings`].
 //!
 //! - [`cases`], [`causes`], [`chat_strays`], [`measures`], [`strays`] and [`failures`] raise findings in the [`store`].
 //! - [`delivery`] sends each as a [`message`] to the webhooks of the [`settings`].
@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use candor_client::Client;
 use candor_ledger::time::Micros;
-use candor_records::findings::Kind;
-use candor_records::settings::Section;
+use candor_records::judge::findings::Kind;
+use candor_records::judge::settings::Section;
 use candor_runtime::now;
 use candor_storage::file;
 use parking_lot::{Mutex, MutexGuard};
@@ -54,8 +54,7 @@ use crate::sql::Engine;
 pub(crate) use chat_strays::{stray_findings, stray_incidents, stray_warning};
 pub(crate) use delivery::DeliveryProgress;
 use failed_tests::FailedTests;
-pub(crate) use failures::record_failure;
-pub(crate) use failures::{early_erasure_facts, early_erasures, failures_within};
+pub(crate) use failures::{early_erasure_facts, early_erasures, failures_within, record_failure};
 use measures::{TestOutcome, TestResult};
 pub(crate) use measures::{
     collect_measurements, drift_id, failed_gaps, is_analysis_finding, record_failed_tests,

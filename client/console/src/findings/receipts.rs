@@ -15,9 +15,9 @@ use candor_client::{ChangeOptions, Client, NewRecord};
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
-use candor_records::findings::Cause;
-use candor_records::schema::RecordKind;
-use candor_records::zone::Zone;
+use candor_records::judge::findings::Cause;
+use candor_records::record::schema::RecordKind;
+use candor_records::value::zone::Zone;
 use candor_runtime::now;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use parking_lot::Mutex;
@@ -344,7 +344,7 @@ async fn append(client: &Client, record: NewRecord) -> anyhow::Result<u64> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
 
-    use candor_records::settings::MessageFormat;
+    use candor_records::judge::settings::MessageFormat;
 
     use super::*;
 

@@ -2,8 +2,10 @@
 
 use candor_client::{ChangeOptions, Client, NewRecord, Recorded};
 use candor_ledger::entry::{Entry, Model, Subject};
-use candor_records::findings::{Action, DECISION, KIND, NOTE_ROLE, Remedy, Step, UNVERSIONED};
-use candor_records::json::to_canonical;
+use candor_records::judge::findings::{
+    Action, DECISION, KIND, NOTE_ROLE, Remedy, Step, UNVERSIONED,
+};
+use candor_records::value::json::to_canonical;
 use serde_json::{Map, Value};
 
 use super::store::Facts;

@@ -12,9 +12,9 @@ use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::NOW;
 use candor_ledger::time::Micros;
-use candor_records::findings::{Action, FindingState, Kind, Step};
-use candor_records::mandate::Approvals;
-use candor_records::names;
+use candor_records::judge::findings::{Action, FindingState, Kind, Step};
+use candor_records::judge::mandate::Approvals;
+use candor_records::record::names;
 use candor_runtime::now;
 use candor_storage::file;
 use serde::{Deserialize, Serialize};
@@ -580,7 +580,7 @@ impl Disposition {
 }
 
 mod kind_name {
-    use candor_records::findings::Kind;
+    use candor_records::judge::findings::Kind;
     use serde::de::Error as _;
     use serde::{Deserialize as _, Deserializer, Serializer};
 

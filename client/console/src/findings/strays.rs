@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
-use candor_records::findings::{Cause, Kind, Step};
+use candor_records::judge::findings::{Cause, Kind, Step};
 use candor_report::strays::{LabelSum, Labels, Reason, StrayCause, stray_causes};
 use candor_runtime::now;
 use tokio::task::block_in_place;

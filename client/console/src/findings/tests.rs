@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
 use candor_ledger::ids::Seq;
-use candor_records::findings::{Cause, DECISION, Kind};
+use candor_records::judge::findings::{Cause, DECISION, Kind};
 use serde_json::{Value, json};
 
 use super::delivery::WebhookSender;

@@ -7,10 +7,10 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles;
 use candor_ledger::time::Micros;
-use candor_records::json::from_canonical;
-use candor_records::mandate::{Approvals, Mandate, Vocabulary};
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::Record;
+use candor_records::judge::mandate::{Approvals, Mandate, Vocabulary};
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
+use candor_records::value::json::from_canonical;
 use tokio::task::block_in_place;
 
 use crate::replica::Snapshot;
@@ -66,7 +66,7 @@ impl Models {
 
     /// Returns whether any model was ever approved.
     pub(crate) fn has_approval(&self) -> bool {
-        let approved = Some(candor_records::schema::ModelEvent::DeploymentApproved);
+        let approved = Some(candor_records::record::schema::ModelEvent::DeploymentApproved);
         let mut records = self
             .events
             .iter()

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_records::case::Case;
-use candor_records::mandate::{Approvals, Judgement, Question, Rating, Requirement};
-use candor_records::review::Review;
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::SHIPPING_ALLOWANCE;
+use candor_records::case::review::Review;
+use candor_records::judge::mandate::{Approvals, Judgement, Question, Rating, Requirement};
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::SHIPPING_ALLOWANCE;
 use serde::{Deserialize, Serialize};
 
 /// The results of one case. The keys are sequence numbers.

@@ -8,8 +8,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use candor_records::mandate::{Question, Rating};
-use candor_records::view::Revision;
+use candor_records::judge::mandate::{Question, Rating};
+use candor_records::record::view::Revision;
 use serde::{Deserialize, Serialize};
 use tokio::task::{block_in_place, yield_now};
 

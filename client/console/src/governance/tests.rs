@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
-use candor_records::mandate::{Question, Rating};
+use candor_records::judge::mandate::{Question, Rating};
 use candor_test_support::mock::TENANT;
 use serde_json::{Value, json};
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::ids::Seq;
-use candor_records::schema::RecordKind;
-use candor_records::view::is_trial_environment;
+use candor_records::record::schema::RecordKind;
+use candor_records::record::view::is_trial_environment;
 use tokio::task::{block_in_place, yield_now};
 
 use super::RecordFilter;

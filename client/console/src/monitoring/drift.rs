@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Context as _;
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
-use candor_records::mandate::{Histogram, Rating};
+use candor_records::judge::mandate::{Histogram, Rating};
 use datafusion::arrow::array::RecordBatch;
 use serde_json::Value;
 use tokio::task::block_in_place;

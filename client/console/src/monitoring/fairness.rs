@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{bail, ensure};
 use candor_client::Client;
 use candor_ledger::escape::escaped;
-use candor_records::label::Label;
+use candor_records::value::label::Label;
 use clap::Args;
 use serde::{Deserialize, Serialize};
 

@@ -13,9 +13,9 @@ use candor_ledger::canonical::Object;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::batch_read::RECORDS_MAX;
-use candor_records::json::parse_erasable_fields;
-use candor_records::privacy::ERASABLE_FIELDS_ROLE;
-use candor_records::view::{value_at, value_text};
+use candor_records::record::privacy::ERASABLE_FIELDS_ROLE;
+use candor_records::record::view::{value_at, value_text};
+use candor_records::value::json::parse_erasable_fields;
 
 /// The most decisions whose contents one analysis reads.
 pub(super) const READS_MAX: usize = 20_000;
@@ -46,8 +46,9 @@ pub(super) fn from_file(
             conflict = Some(id);
         }
     };
-    let read =
-        || candor_records::file::read_columns(File::open(path)?, [id_column, attribute], add);
+    let read = || {
+        candor_records::import::file::read_columns(File::open(path)?, [id_column, attribute], add)
+    };
     read().with_context(|| format!("cannot read `{}`", path.display()))?;
 
     if let Some(id) = conflict {

@@ -100,7 +100,7 @@ impl Selection {
         }
 
         // A writer that does not use an SDK can store a name as it is.
-        let mut spellings = candor_records::names::spellings(typed);
+        let mut spellings = candor_records::record::names::spellings(typed);
         spellings.push(typed.to_owned());
         spellings
     }

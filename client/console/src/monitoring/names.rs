@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use candor_ledger::time::Micros;
-use candor_records::label::Label;
+use candor_records::value::label::Label;
 
 const DAY_MICROS: u64 = 86_400 * 1_000_000;
 

@@ -14,8 +14,8 @@ use candor_client::Client;
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
-use candor_records::findings::FAILED_PREFIX;
-use candor_records::settings::{Section, SectionValue, Settings};
+use candor_records::judge::findings::FAILED_PREFIX;
+use candor_records::judge::settings::{Section, SectionValue, Settings};
 use candor_runtime::now;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -298,7 +298,7 @@ fn has_new_records(snapshot: &Snapshot, first: u64) -> anyhow::Result<bool> {
         "decision",
         "outcome",
         "review",
-        candor_records::retraction::KIND,
+        candor_records::record::retraction::KIND,
     ];
     for part in snapshot
         .parts()

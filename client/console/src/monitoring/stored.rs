@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_records::schema::{Field, RecordKind, Text, field};
-use candor_records::view::{Record, value_text};
+use candor_records::record::schema::{Field, RecordKind, Text, field};
+use candor_records::record::view::{Record, value_text};
 use serde::{Deserialize, Serialize};
 
 use crate::governance::Models;

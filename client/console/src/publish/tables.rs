@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use candor_ledger::entry::{Entry, tenant};
 use candor_ledger::time::Micros;
-use candor_records::label::Label;
-use candor_records::mandate::{Question, Rating};
-use candor_records::view::Record;
+use candor_records::judge::mandate::{Question, Rating};
+use candor_records::record::view::Record;
+use candor_records::value::label::Label;
 use datafusion::arrow::array::{
     ArrayRef, AsArray as _, BooleanArray, Int64Array, RecordBatch, StringArray,
     TimestampMicrosecondArray, new_empty_array,

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use candor_ledger::entry::Entry;
-use candor_records::action::Observer;
-use candor_records::copies::CopyFinder;
-use candor_records::schema::RecordKind;
-use candor_records::view::Record;
+use candor_records::case::copies::CopyFinder;
+use candor_records::record::action::Observer;
+use candor_records::record::schema::RecordKind;
+use candor_records::record::view::Record;
 use datafusion::arrow::array::Array as _;
 
 use super::repeats;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use candor_ledger::internal::expiry::{CACHED, REQUESTS, UNJUDGED};
 use candor_ledger::internal::name_problem;
 use candor_ledger::time::Micros;
-use candor_records::mandate::Rating;
-use candor_records::names;
+use candor_records::judge::mandate::Rating;
+use candor_records::record::names;
 
 use super::Snapshot;
 use crate::counts::pluralize;

@@ -8,7 +8,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::internal::expiry::{self, Accounting};
 use candor_ledger::rules::settings;
 use candor_ledger::tree::Frontier;
-use candor_records::settings::Retention;
+use candor_records::judge::settings::Retention;
 use tokio::task::block_in_place;
 
 use super::derived::Derived;

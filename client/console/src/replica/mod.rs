@@ -11,7 +11,7 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::internal::recovery::Recovery;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::Frontier;
-use candor_records::settings::Settings;
+use candor_records::judge::settings::Settings;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::concat_batches;
 use parking_lot::Mutex;
@@ -432,7 +432,7 @@ fn own_entry(snapshot: &Snapshot) -> Option<Seq> {
 
 /// Formats a time in UTC, for commands and for texts that all users share.
 pub(crate) fn format_time(time: Micros) -> String {
-    candor_records::zone::Zone::default().format(time)
+    candor_records::value::zone::Zone::default().format(time)
 }
 
 /// Describes a checkpoint, noting if the entries before `first` were pruned.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use candor_records::case::Case;
-use candor_records::repeats::RECORDS_MAX;
-use candor_records::schema::RecordKind;
+use candor_records::case::repeats::RECORDS_MAX;
+use candor_records::record::schema::RecordKind;
 
 use super::segment::Segment;
 use super::snapshot::{Selection, Snapshot};

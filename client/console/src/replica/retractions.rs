@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use candor_ledger::entry::Entry;
-use candor_records::retraction::{KIND, Retraction};
+use candor_records::record::retraction::{KIND, Retraction};
 
 use super::segment::Segment;
 use super::seq_set::SeqSet;

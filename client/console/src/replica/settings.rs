@@ -5,7 +5,7 @@ use std::sync::Arc;
 use candor_client::Client;
 use candor_client::internal::ClientExt as _;
 use candor_ledger::entry::Entry;
-use candor_records::settings::{KIND, Settings};
+use candor_records::judge::settings::{KIND, Settings};
 use tokio::task::block_in_place;
 
 use super::snapshot::Snapshot;

@@ -9,8 +9,8 @@ use candor_client::VerifiedCheckpoint;
 use candor_ledger::entry::{Entry, tenant};
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::recovery::Recovery;
-use candor_records::schema::RecordKind;
-use candor_records::settings::Settings;
+use candor_records::judge::settings::Settings;
+use candor_records::record::schema::RecordKind;
 use tokio::task::block_in_place;
 
 use super::derived::Derived;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
-use candor_records::mandate::{Answer, Finding, Judgement, Question};
+use candor_records::judge::mandate::{Answer, Finding, Judgement, Question};
 use candor_report::{Bundle, Remark, Scope, Topic};
 use datafusion::arrow::array::{ArrayRef, RecordBatch, UInt64Array};
 use tokio::task::block_in_place;

@@ -16,7 +16,7 @@ use candor_ledger::internal::expiry::{self, ExpiryRecord};
 use candor_ledger::policy::Policy;
 use candor_ledger::rules::{roles, settings};
 use candor_ledger::tree::leaf_hash;
-use candor_records::findings::UNVERSIONED;
+use candor_records::judge::findings::UNVERSIONED;
 use candor_report::case_file::CaseTally;
 use candor_report::{Bundle, Completeness, ENTRIES_MAX, Expired, ModelName, Outline, Scope, Span};
 

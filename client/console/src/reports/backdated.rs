@@ -1,7 +1,7 @@
 //! Finds the cases that a period leaves out only because of the time that they state.
 
 use candor_ledger::entry::Entry;
-use candor_records::mandate::{Judgement, Rating};
+use candor_records::judge::mandate::{Judgement, Rating};
 
 use super::CaseFilter;
 use crate::governance::{GOVERNED, Judge, Summary, Tally};

@@ -7,11 +7,11 @@ use candor_client::internal::ClientExt as _;
 use candor_client::{AuditTrail, Candidate, Client, Story};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
-use candor_records::names;
-use candor_records::schema::RecordKind;
-use candor_records::timeline::describe_content;
+use candor_records::judge::timeline::describe_content;
+use candor_records::record::names;
+use candor_records::record::schema::RecordKind;
+use candor_records::record::view::{Record, seconds, value_text};
 use candor_records::transcript::{Speaker, SystemPrompts, Transcript, excerpt, is_step};
-use candor_records::view::{Record, seconds, value_text};
 use candor_report::contents::FURTHER_CALLS;
 
 const EXCERPT_CHARS_MAX: usize = 240;

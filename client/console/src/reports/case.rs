@@ -9,10 +9,10 @@ use candor_client::{AuditTrail, Client};
 use candor_ledger::contents::DisclosedRecord;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_records::credentials;
-use candor_records::schema::{RecordKind, field};
+use candor_records::record::credentials;
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
 use candor_records::transcript::role;
-use candor_records::view::Record;
 use candor_report::contents::{Hidden, StatedTexts, withhold_from_person};
 use candor_report::{evidence_file_name, later_change_warning};
 

@@ -13,7 +13,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::index::starts_rules_4;
 use candor_ledger::rules::roles;
 use candor_ledger::time::Micros;
-use candor_records::view::{Record, Revision};
+use candor_records::record::view::{Record, Revision};
 use candor_report::case_file::{CasePart, CaseTally};
 use candor_report::strays::Labels;
 use candor_report::{

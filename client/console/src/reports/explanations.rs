@@ -3,9 +3,9 @@
 use candor_ledger::contents::Contents;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::Seq;
-use candor_records::schema::field;
+use candor_records::record::schema::field;
+use candor_records::record::view::Record;
 use candor_records::transcript::role::REQUEST;
-use candor_records::view::Record;
 use candor_report::has_reasons;
 
 const EXPLANATION_ROLE: &str = "explanation";

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
-use candor_records::mandate::{Answer, Judgement, Question};
-use candor_records::names::display;
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::{Record, SHIPPING_ALLOWANCE};
+use candor_records::judge::mandate::{Answer, Judgement, Question};
+use candor_records::record::names::display;
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::{Record, SHIPPING_ALLOWANCE};
 
 use crate::replica::Snapshot;
 use crate::replica::segment::Segment;

@@ -6,8 +6,8 @@ use candor_client::Client;
 use candor_client::access::messages::{Token, TokenStatus};
 use candor_client::internal::ClientExt as _;
 use candor_ledger::time::Micros;
-use candor_records::settings::Settings;
-use candor_records::zone::Zone;
+use candor_records::judge::settings::Settings;
+use candor_records::value::zone::Zone;
 use candor_report::{Issuer, LocalZone, Table};
 
 /// The most tokens that a report lists.

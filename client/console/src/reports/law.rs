@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use candor_ledger::text;
-use candor_records::settings::{Section, Settings};
+use candor_records::judge::settings::{Section, Settings};
 use candor_report::{Remark, Table, Topic};
 use serde::Deserialize;
 

@@ -14,8 +14,8 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::Fault;
-use candor_records::names;
-use candor_records::settings::Settings;
+use candor_records::judge::settings::Settings;
+use candor_records::record::names;
 use candor_report::case_file::CaseTally;
 use candor_report::summary::{StatedQuestion, Summary, of_report};
 use candor_report::{

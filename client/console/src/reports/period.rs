@@ -14,7 +14,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::index::{Excerpt, Leaf, Name, RunProof};
 use candor_ledger::rules::roles;
 use candor_ledger::time::Micros;
-use candor_records::view::{Record, Revision};
+use candor_records::record::view::{Record, Revision};
 use candor_report::{ENTRIES_MAX, Gap, Scope};
 
 use super::concurrently;

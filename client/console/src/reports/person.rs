@@ -12,11 +12,11 @@ use candor_ledger::entry::{Body, Entry, tenant};
 use candor_ledger::evidence::{Claim, Evidence};
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{By, Name};
-use candor_records::lineage::{Follow, Lineage};
-use candor_records::names::person_spellings;
-use candor_records::retraction;
-use candor_records::schema::{Field, Json, field};
-use candor_records::view::Record;
+use candor_records::case::lineage::{Follow, Lineage};
+use candor_records::record::names::person_spellings;
+use candor_records::record::retraction;
+use candor_records::record::schema::{Field, Json, field};
+use candor_records::record::view::Record;
 use candor_report::{Scope, Table};
 
 use super::candidates::CandidateReader;

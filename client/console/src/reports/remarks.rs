@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use candor_ledger::entry::Model;
 use candor_ledger::ids::Seq;
-use candor_records::findings::{Kind, Step};
-use candor_records::names;
-use candor_records::timeline::seconds;
+use candor_records::judge::findings::{Kind, Step};
+use candor_records::judge::timeline::seconds;
+use candor_records::record::names;
 use candor_report::{ModelName, Remark, Scope, Topic};
 use tokio::task::block_in_place;
 

@@ -3,7 +3,7 @@
 use askama::Template;
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
-use candor_records::zone::Zone;
+use candor_records::value::zone::Zone;
 use datafusion::arrow::array::{Array as _, RecordBatch};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};

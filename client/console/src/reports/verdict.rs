@@ -1,6 +1,6 @@
 //! Summary verdicts on the records, with their reasons.
 
-use candor_records::mandate::Rating;
+use candor_records::judge::mandate::Rating;
 
 use crate::governance::{GOVERNED, Tally};
 

@@ -11,9 +11,9 @@ use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::internal::expiry::RETENTION_REASON;
 use candor_ledger::internal::owned::stored_values;
 use candor_ledger::time::Micros;
-use candor_records::inventory::Inventory;
+use candor_records::case::inventory::Inventory;
+use candor_records::record::view::Record;
 use candor_records::transcript::role;
-use candor_records::view::Record;
 use datafusion::arrow::array::{ArrayRef, RecordBatch, UInt64Array};
 use tokio::task::block_in_place;
 

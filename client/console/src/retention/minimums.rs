@@ -11,7 +11,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::internal::expiry::DELAY_DAYS;
 use candor_ledger::rules::roles::{Role, Roles};
 use candor_ledger::time::Micros;
-use candor_records::settings::{Retention, Section};
+use candor_records::judge::settings::{Retention, Section};
 use candor_storage::file;
 
 use super::{DAY_MICROS, Rule, Rules};

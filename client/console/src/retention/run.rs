@@ -8,9 +8,9 @@ use candor_client::internal::{ClientExt as _, ValueToErase};
 use candor_client::{AuditTrail, ChangeOptions, Client, ErrorCode, TrailEntry, WaitFor};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_records::inventory::Inventory;
+use candor_records::case::inventory::Inventory;
 use candor_records::packing::KEY_ROLE;
-use candor_records::view::Record;
+use candor_records::record::view::Record;
 use candor_runtime::now;
 use tokio::task::block_in_place;
 

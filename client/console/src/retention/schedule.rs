@@ -8,8 +8,8 @@ use std::path::Path;
 use anyhow::Context as _;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::time::Micros;
-use candor_records::schema::RecordKind;
-use candor_records::settings;
+use candor_records::judge::settings;
+use candor_records::record::schema::RecordKind;
 use candor_storage::file;
 use serde::{Deserialize, Serialize};
 

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use candor_records::names;
-use candor_records::settings::{Retention, RetentionRule};
+use candor_records::judge::settings::{Retention, RetentionRule};
+use candor_records::record::names;
 
 use super::minimums::Minimums;
 use super::strays::StrayPairs;

@@ -8,7 +8,7 @@ use candor_client::Client;
 use candor_client::internal::ClientExt as _;
 use candor_ledger::escape::escaped;
 use candor_ledger::text;
-use candor_records::settings::{Alerts, Section, Settings};
+use candor_records::judge::settings::{Alerts, Section, Settings};
 use clap::Subcommand;
 use serde_json::{Map, Value, json};
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use candor_ledger::escape::escaped;
-use candor_records::settings::Duties;
+use candor_records::judge::settings::Duties;
 use serde::Deserialize;
 
 use crate::reports::law::LAWS;

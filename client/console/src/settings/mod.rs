@@ -13,11 +13,11 @@ use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::expiry::ExpiryRecord;
 use candor_ledger::rules::roles::NOW;
-use candor_records::json::to_canonical;
-use candor_records::settings::{
+use candor_records::judge::settings::{
     Alerts, Approvers, Duties, Organisation, People, Retention, Safeguards, Schedule, Section,
     SectionValue, Settings, SignIn, Version, parse,
 };
+use candor_records::value::json::to_canonical;
 use serde_json::{Map, Value};
 
 pub(crate) mod command;

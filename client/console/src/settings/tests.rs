@@ -1,7 +1,7 @@
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "test")]
 
 use candor_ledger::ids::Seq;
-use candor_records::settings::{Section, Settings};
+use candor_records::judge::settings::{Section, Settings};
 use serde_json::json;
 
 use super::command::{parse_file, to_toml};

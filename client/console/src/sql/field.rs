@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use candor_ledger::entry::{Body, Entry, Write};
-use candor_records::view::{Record, value_text};
+use candor_records::record::view::{Record, value_text};
 use datafusion::arrow::array::{AsArray as _, StringArray};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{Result, exec_err};

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use candor_ledger::entry::Entry;
-use candor_records::mandate::{Finding, Judgement};
+use candor_records::judge::mandate::{Finding, Judgement};
 use datafusion::arrow::array::RecordBatch;
 
 use super::Tables;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use candor_records::label::Label;
-use candor_records::names;
+use candor_records::record::names;
+use candor_records::value::label::Label;
 use datafusion::arrow::array::{ArrayRef, AsArray as _, RecordBatch, StringViewArray};
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::DataType;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use candor_ledger::escape::escaped;
-use candor_records::file::spreadsheet::{escape_formula, keep_text};
+use candor_records::import::file::spreadsheet::{escape_formula, keep_text};
 use clap::ValueEnum;
 use datafusion::arrow::array::{Array as _, ArrayRef, AsArray as _, RecordBatch, StringArray};
 use datafusion::arrow::compute::cast;

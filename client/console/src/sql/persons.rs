@@ -6,7 +6,7 @@ use std::sync::Arc;
 use candor_client::Client;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Entry, tenant};
-use candor_records::view::Record;
+use candor_records::record::view::Record;
 use datafusion::arrow::array::{AsArray as _, BooleanArray};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{Result, exec_err};

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use candor_ledger::entry::Entry;
-use candor_records::retraction;
-use candor_records::schema::{Status, field};
-use candor_records::view::{Record, is_trial_environment};
+use candor_records::record::retraction;
+use candor_records::record::schema::{Status, field};
+use candor_records::record::view::{Record, is_trial_environment};
 use datafusion::arrow::array::{AsArray as _, BooleanArray};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{Result, exec_err};

@@ -3,8 +3,8 @@
 //! It covers what they use, and is not meant for other statements.
 
 use anyhow::{Context as _, bail, ensure};
-use candor_records::names;
-use candor_records::view::TRIAL_ENVIRONMENTS;
+use candor_records::record::names;
+use candor_records::record::view::TRIAL_ENVIRONMENTS;
 use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 

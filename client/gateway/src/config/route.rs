@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::http::HeaderName;
 use candor_ledger::internal::name_problem;
-use candor_records::privacy::{PrivacyPolicy, Storage};
+use candor_records::record::privacy::{PrivacyPolicy, Storage};
 use reqwest::Url;
 use serde::Deserialize;
 

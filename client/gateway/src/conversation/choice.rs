@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use candor_client::Error;
-use candor_records::action::is_unique_id;
-use candor_records::schema::RecordKind;
-use candor_records::turn::branch_key;
+use candor_records::record::action::is_unique_id;
+use candor_records::record::schema::RecordKind;
+use candor_records::record::turn::branch_key;
 
 use super::clues::{CaseSource, ClueMaker, Clues, StepClue};
 use super::index::{Index, Name, PAGE_LEN, Summary};

@@ -3,8 +3,8 @@
 
 use candor_client::Client;
 use candor_client::internal::{ClientExt as _, LinkSecret};
-use candor_records::action::is_unique_id;
-use candor_records::turn::{MARK_DIGITS, TurnMarks};
+use candor_records::record::action::is_unique_id;
+use candor_records::record::turn::{MARK_DIGITS, TurnMarks};
 use serde::{Deserialize, Serialize};
 
 use crate::providers::{History, ModelOutput, ParsedResponse, Position, Step, ToolUse};

@@ -6,7 +6,7 @@
 use candor_client::internal::ClientExt as _;
 use candor_client::{Client, Error};
 use candor_journal::{JournaledRecord, Resolver, Unresolved};
-use candor_records::schema::field;
+use candor_records::record::schema::field;
 use candor_runtime::now;
 use futures::future::BoxFuture;
 use serde::Deserialize as _;

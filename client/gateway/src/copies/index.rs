@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::RangeInclusive;
 
-use candor_records::action::{Link, Observer};
+use candor_records::record::action::{Link, Observer};
 
 use super::placement::Placement;
 use super::sighting::{Activity, Sighting};

@@ -8,8 +8,8 @@ use candor_ledger::ids::Seq;
 use candor_ledger::internal::name_problem;
 use candor_ledger::rules::id_name;
 use candor_ledger::time::Micros;
-use candor_records::action::is_unique_id;
-use candor_records::schema::RecordKind;
+use candor_records::record::action::is_unique_id;
+use candor_records::record::schema::RecordKind;
 
 use super::index::{Index, SightingId, State};
 use super::model_call::SAME_CASE_TOLERANCE;

@@ -3,7 +3,7 @@
 //! They are plain digests in the journal, and are keyed on the way to the ledger.
 
 use candor_ledger::digest::sha3_256;
-use candor_records::action::Marks;
+use candor_records::record::action::Marks;
 use serde_json::Value;
 
 /// The members under which formats nest their text.

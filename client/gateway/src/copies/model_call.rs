@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use candor_records::action::{Link, Marks, is_unique_id};
+use candor_records::record::action::{Link, Marks, is_unique_id};
 
 use super::index::{Index, Key};
 use super::placement::{LINKS_MAX, Placement, link};

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use candor_ledger::digest::sha3_256_parts;
 use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
-use candor_records::action::{Link, Marks};
-use candor_records::persons;
-use candor_records::schema::{CaptureMethod, RecordKind, field};
+use candor_records::record::action::{Link, Marks};
+use candor_records::record::persons;
+use candor_records::record::schema::{CaptureMethod, RecordKind, field};
 use serde_json::{Value, json};
 
 use super::sighting::Sighting;

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 
 use candor_journal::Unresolved;
 use candor_ledger::time::Micros;
-use candor_records::action::{Link, Observer};
+use candor_records::record::action::{Link, Observer};
 
 use super::index::{Index, Key, SightingId, State};
 use super::model_call::{self, Originals};

@@ -6,11 +6,12 @@ use candor_client::Client;
 use candor_client::internal::ClientExt as _;
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::entry::{Entry, Subject, tenant};
-use candor_records::action::{Link, Marks, Observer, is_unique_id, record_id};
-use candor_records::schema::{Field, RecordKind, Status, Text, field, value_at};
-use candor_records::turn::MARK_DIGITS;
-use candor_records::view::Record;
-use candor_records::{json, names, persons};
+use candor_records::record::action::{Link, Marks, Observer, is_unique_id, record_id};
+use candor_records::record::schema::{Field, RecordKind, Status, Text, field, value_at};
+use candor_records::record::turn::MARK_DIGITS;
+use candor_records::record::view::Record;
+use candor_records::record::{names, persons};
+use candor_records::value::json;
 
 use super::marks::DISTINCTIVE;
 use crate::journal::JournaledRecord;

@@ -5,8 +5,8 @@
 
 use std::ops::RangeInclusive;
 
-use candor_records::action::{Link, Observer, is_unique_id, names_tool};
-use candor_records::mandate::is_alias_of;
+use candor_records::judge::mandate::is_alias_of;
+use candor_records::record::action::{Link, Observer, is_unique_id, names_tool};
 
 use super::index::{Index, Key};
 use super::placement::{LINKS_MAX, Placement, link};

@@ -1,8 +1,8 @@
 //! Recognises the log line that an inference server writes for each request.
 
 use candor_records::column_field;
-use candor_records::json::{Exact, ExactMembers};
-use candor_records::schema::{Status, field};
+use candor_records::record::schema::{Status, field};
+use candor_records::value::json::{Exact, ExactMembers};
 use serde_json::{Map, Value};
 
 /// The names under which a line has its token counts in one object.

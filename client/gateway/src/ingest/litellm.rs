@@ -2,7 +2,7 @@
 //! per call.
 
 use candor_records::parse_timestamp;
-use candor_records::schema::{CaptureMethod, RecordKind, Status};
+use candor_records::record::schema::{CaptureMethod, RecordKind, Status};
 use serde_json::{Map, Value, json};
 
 use super::{

@@ -12,8 +12,8 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
-use candor_records::model_identity::ModelIdentity;
-use candor_records::schema::RecordKind;
+use candor_records::case::model_identity::ModelIdentity;
+use candor_records::record::schema::RecordKind;
 use serde_json::{Map, Value, json};
 
 use crate::api_error::{ApiError, ErrorCode};
@@ -33,8 +33,7 @@ pub(crate) mod records;
 use lines::Lines;
 pub(crate) use otlp::Signal;
 pub(crate) use otlp::errors::{error_as_status, http_error_as_status};
-use otlp::grpc;
-use otlp::{ConversionContext, Encoding};
+use otlp::{ConversionContext, Encoding, grpc};
 
 /// The most rejected items that a response describes.
 const MAX_DESCRIBED: usize = 100;
@@ -301,7 +300,7 @@ fn objects(body: &[u8]) -> Result<Vec<Map<String, Value>>, String> {
     let text = candor_ledger::text::read(body).map_err(|error| error.to_string())?;
     let mut objects = Vec::new();
     // A float would round long ids.
-    let text = candor_records::json::quote_long_numbers(&text);
+    let text = candor_records::value::json::quote_long_numbers(&text);
     for value in serde_json::Deserializer::from_str(&text).into_iter::<Value>() {
         let items = match value.map_err(|error| format!("invalid JSON: {error}"))? {
             Value::Array(items) => items,
@@ -355,6 +354,8 @@ fn content(role: &str, text: &str) -> (String, String, String) {
     (
         role.to_owned(),
         media_type.to_owned(),
-        candor_journal::content::compressed(&candor_records::credentials::mask(text.as_bytes())),
+        candor_journal::content::compressed(&candor_records::record::credentials::mask(
+            text.as_bytes(),
+        )),
     )
 }

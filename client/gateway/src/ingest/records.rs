@@ -6,12 +6,12 @@ use std::hash::BuildHasher as _;
 use candor_client::NewRecord;
 use candor_client::internal::ParsedRecord;
 use candor_ledger::rules::privileged;
-use candor_records::json::{self, Exact, ExactMembers};
-use candor_records::privacy::PrivacyPolicy;
-use candor_records::warnings::NO_ZONE;
+use candor_records::record::privacy::PrivacyPolicy;
+use candor_records::record::warnings::NO_ZONE;
+use candor_records::record::{persons, typed};
+use candor_records::value::json::{self, Exact, ExactMembers};
 use candor_records::{
-    Columns, Mapper, Mapping, apply_aliases, is_subject_column, is_time_column, persons, schema_of,
-    typed,
+    Columns, Mapper, Mapping, apply_aliases, is_subject_column, is_time_column, schema_of,
 };
 use serde_json::{Map, Value, json};
 

@@ -17,9 +17,9 @@ use candor_client::{
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::name_problem;
-use candor_records::credentials;
-use candor_records::schema::RecordKind;
-use candor_records::summary::CaseSummary;
+use candor_records::judge::summary::CaseSummary;
+use candor_records::record::credentials;
+use candor_records::record::schema::RecordKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};

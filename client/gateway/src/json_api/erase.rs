@@ -5,7 +5,7 @@ use candor_client::internal::{ClientExt as _, ErasureTargetExt as _};
 use candor_client::{CandidateReview, ErasureStatus, ErasureTarget, RemainingReason};
 use candor_ledger::entry::CONTENTS_MAX;
 use candor_ledger::ids::Seq;
-use candor_records::names;
+use candor_records::record::names;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

@@ -116,7 +116,7 @@ async fn find(call: ApiCall, query: Query) -> Result<RecordPage, Problem> {
 async fn search(client: &Client, query: &Query) -> Result<(Vec<Recorded>, Option<Seq>), Error> {
     let search = query.search();
     let mut matches = Vec::new();
-    let is_blank = |person: &String| candor_records::names::normalise(person).is_empty();
+    let is_blank = |person: &String| candor_records::record::names::normalise(person).is_empty();
     if search.person.as_ref().is_some_and(is_blank) {
         return Ok((matches, None));
     }
@@ -210,7 +210,7 @@ impl Query {
     fn admits(&self, item: &Recorded) -> bool {
         // Together with a model, the version was already part of the search.
         let has_version = |RawName(version): &RawName| {
-            let version = candor_records::names::name(version);
+            let version = candor_records::record::names::name(version);
             self.model.is_some() || field(&item.entry, "model_version") == Some(&*version)
         };
         matches!(item.entry.body, Body::RecordAdd(_))

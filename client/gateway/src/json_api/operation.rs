@@ -123,7 +123,7 @@ fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
     let text = str::from_utf8(without_bom(body)).map_err(|error| invalid(error.to_string()))?;
 
     // This parser rejects a repeated key, of which serde would drop a value in silence.
-    if !candor_records::json::parse(text)
+    if !candor_records::value::json::parse(text)
         .map_err(invalid)?
         .is_object()
     {

@@ -2,7 +2,7 @@
 
 use candor_client::{Client, Error, Recorded};
 use candor_ledger::entry::{Body, Entry};
-use candor_records::names;
+use candor_records::record::names;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};

@@ -6,7 +6,7 @@ use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Subject, tenant};
 use candor_ledger::internal::HASHED_DECISION;
 use candor_ledger::rules::erasure_request;
-use candor_records::retraction;
+use candor_records::record::retraction;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::json;
 

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use candor_client::Client;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
-use candor_records::action::Marks;
-use candor_records::persons;
-use candor_records::schema::{CaptureMethod, RecordKind};
+use candor_records::record::action::Marks;
+use candor_records::record::persons;
+use candor_records::record::schema::{CaptureMethod, RecordKind};
 use candor_runtime::now;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

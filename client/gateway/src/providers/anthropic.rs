@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use axum::http::{HeaderMap, HeaderName, StatusCode};
-use candor_records::wire::deltas::{Format, ItemEvent};
-use candor_records::wire::message::{Call, Reply};
+use candor_records::transcript::wire::deltas::{Format, ItemEvent};
+use candor_records::transcript::wire::message::{Call, Reply};
 use serde_json::{Value, json};
 
 use super::endpoint::{Endpoint, Operation};

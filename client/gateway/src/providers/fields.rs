@@ -1,9 +1,9 @@
 //! Reads JSON of any shape without failing, and fits its values to the record schemas.
 
 use candor_ledger::digest::sha3_256;
-use candor_records::names;
-use candor_records::wire::fields::MAX_COUNT;
-pub(super) use candor_records::wire::fields::{Fields, is_blank, items, to_text};
+use candor_records::record::names;
+use candor_records::transcript::wire::fields::MAX_COUNT;
+pub(super) use candor_records::transcript::wire::fields::{Fields, is_blank, items, to_text};
 use serde_json::Value;
 
 /// The maximum length of a `name` in the record schemas.

@@ -1,8 +1,8 @@
 //! Google's Gemini API, also as Vertex AI serves it, and Mistral's models there.
 
 use axum::http::{HeaderMap, HeaderName, StatusCode};
-use candor_records::schema::Status;
-use candor_records::wire::message::{Call, Reply};
+use candor_records::record::schema::Status;
+use candor_records::transcript::wire::message::{Call, Reply};
 use serde_json::{Value, json};
 
 use super::endpoint::{Endpoint, Operation};

@@ -6,7 +6,7 @@
 use std::collections::{HashSet, VecDeque};
 
 use candor_ledger::digest::{sha3_256, sha3_256_parts};
-use candor_records::wire::message::{self, Call, Role, ToolPart};
+use candor_records::transcript::wire::message::{self, Call, Role, ToolPart};
 use serde_json::Value;
 
 use super::fields::{Fields as _, items, record_name};

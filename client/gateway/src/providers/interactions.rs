@@ -2,8 +2,8 @@
 //!
 //! Responses are not cached, because Google stores interactions for later requests to continue.
 
-use candor_records::wire::deltas::{Change, Format, ItemEvent};
-use candor_records::wire::message::{Call, Reply};
+use candor_records::transcript::wire::deltas::{Change, Format, ItemEvent};
+use candor_records::transcript::wire::message::{Call, Reply};
 use serde_json::{Value, json};
 
 use super::fields::{Fields as _, sum};

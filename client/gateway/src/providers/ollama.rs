@@ -1,7 +1,7 @@
 //! Ollama's native API. Its `/v1` routes are `OpenAI`'s.
 
 use axum::http::{HeaderMap, StatusCode};
-use candor_records::wire::message::{Call, listed_calls};
+use candor_records::transcript::wire::message::{Call, listed_calls};
 use serde_json::{Value, json};
 
 use super::endpoint::{Endpoint, Operation};

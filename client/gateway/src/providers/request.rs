@@ -9,8 +9,8 @@ use candor_client::internal::confirm::Layout;
 use candor_client::internal::{ParametersExt as _, forms};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::internal::without_bom;
-use candor_records::files;
-use candor_records::wire::multipart;
+use candor_records::transcript::uploads;
+use candor_records::transcript::wire::multipart;
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value};
 
@@ -132,7 +132,7 @@ impl ParsedRequest {
             session: session_id(headers, &endpoint, &body),
             history: facts.history,
             files: if api.is_inference() {
-                files::referenced(&body)
+                uploads::referenced(&body)
             } else {
                 BTreeSet::new()
             },

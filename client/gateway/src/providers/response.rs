@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use candor_records::wire::deltas::{Change, ItemEvent};
+use candor_records::transcript::wire::deltas::{Change, ItemEvent};
 use serde_json::Value;
 
 use super::billing::Billing;

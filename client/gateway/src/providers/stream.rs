@@ -3,7 +3,7 @@
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use candor_ledger::internal::without_bom;
-use candor_records::wire::text_run::TextRun;
+use candor_records::transcript::wire::text_run::TextRun;
 use serde_json::Value;
 
 use super::api::Api;

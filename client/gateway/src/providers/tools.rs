@@ -8,8 +8,8 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::LazyLock;
 
 use candor_ledger::digest::{TaggedDigest, sha3_256};
-use candor_records::schema::Status;
-use candor_records::wire::message::{Call, Outcome, Reply};
+use candor_records::record::schema::Status;
+use candor_records::transcript::wire::message::{Call, Outcome, Reply};
 use serde_json::Value;
 
 use super::fields::{Fields as _, record_name, to_text};

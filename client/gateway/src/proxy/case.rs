@@ -2,9 +2,9 @@
 
 use axum::http::HeaderMap;
 use candor_client::internal::{ClientExt as _, LinkSecret};
-use candor_records::action::{is_shareable_session, is_unique_id};
-use candor_records::files;
-use candor_records::turn::TurnId;
+use candor_records::record::action::{is_shareable_session, is_unique_id};
+use candor_records::record::turn::TurnId;
+use candor_records::transcript::uploads;
 use candor_runtime::now;
 use serde_json::{Map, Value, json};
 
@@ -106,7 +106,7 @@ impl ProvisionalCase {
         let clues = Clues {
             earlier_cases,
             files: if route.stores_content() {
-                request.files.iter().map(|id| files::key(id)).collect()
+                request.files.iter().map(|id| uploads::key(id)).collect()
             } else {
                 Vec::new()
             },

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use candor_journal::oversized::{CONTENTS_BYTES_MAX, REQUEST_ROLE, shorten};
 use candor_ledger::entry::MEDIA_TYPE_LEN_MAX;
 use candor_ledger::internal::piece::PACKED_SIZE_MAX;
-use candor_records::credentials;
+use candor_records::record::credentials;
 
 /// One content, before it is fitted into the record.
 pub(crate) struct RawContent<'a> {

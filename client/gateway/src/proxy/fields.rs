@@ -5,10 +5,10 @@ use std::time::Duration;
 use candor_client::internal::ClientExt as _;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::Metadata;
-use candor_records::model_identity::ModelIdentity;
-use candor_records::persons;
-use candor_records::privacy::encode_name;
-use candor_records::schema::{CaptureMethod, field};
+use candor_records::case::model_identity::ModelIdentity;
+use candor_records::record::persons;
+use candor_records::record::privacy::encode_name;
+use candor_records::record::schema::{CaptureMethod, field};
 use serde_json::{Map, Value};
 
 use crate::copies::marks;

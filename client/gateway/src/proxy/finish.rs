@@ -6,10 +6,10 @@ use axum::http::{StatusCode, header};
 use candor_journal::oversized::REQUEST_ROLE;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::internal::name_problem;
-use candor_records::privacy::PERSON_IDS_ROLE;
-use candor_records::schema::field;
-use candor_records::transcript::role;
-use candor_records::{files, names};
+use candor_records::record::names;
+use candor_records::record::privacy::PERSON_IDS_ROLE;
+use candor_records::record::schema::field;
+use candor_records::transcript::{role, uploads};
 use serde_json::{Map, Value, json};
 
 use crate::api_error::{ApiError, ErrorCode};
@@ -340,7 +340,7 @@ impl Call {
             contents = fitted;
             contents.extend(self.session_content(&fields));
             if let Some(id) = self.file_id(outcome) {
-                field::CALL_ID.write(&mut fields, files::key(&id));
+                field::CALL_ID.write(&mut fields, uploads::key(&id));
             }
             if !is_complete || outcome.body.is_truncated() {
                 fields.insert(field::CONTENTS.name().to_owned(), "partial".into());
@@ -388,9 +388,9 @@ impl Call {
         }
 
         let response = serde_json::from_slice(outcome.body.bytes()).unwrap_or_default();
-        let in_path = files::id_in(&self.path);
+        let in_path = uploads::id_in(&self.path);
         in_path
-            .or_else(|| files::created(&response))
+            .or_else(|| uploads::created(&response))
             .map(str::to_owned)
     }
 

@@ -6,7 +6,7 @@
 use std::io;
 
 use candor_ledger::digest::{TaggedDigest, sha3_256};
-use candor_records::schema::{CaptureMethod, RecordKind};
+use candor_records::record::schema::{CaptureMethod, RecordKind};
 use serde_json::{Value, json};
 
 use crate::conversation::{Clues, PENDING_FIELD};

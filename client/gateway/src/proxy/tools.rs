@@ -1,6 +1,6 @@
 //! The `tool` records of the results that pass through a model call.
 
-use candor_records::schema::{CaptureMethod, RecordKind, field};
+use candor_records::record::schema::{CaptureMethod, RecordKind, field};
 use serde_json::{Value, json};
 
 use crate::conversation::{ClueMaker, PENDING_FIELD, ToolClue};

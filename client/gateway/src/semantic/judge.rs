@@ -41,7 +41,7 @@ impl JudgedResponse {
     pub(super) fn new(text: &str, has_chat_judge: bool) -> Self {
         let text = text.trim();
         // Key order and spacing do not change a structured response. Parsing long numbers would.
-        let exact = candor_records::json::quote_long_numbers(text);
+        let exact = candor_records::value::json::quote_long_numbers(text);
         let json = serde_json::from_str::<Value>(&exact).map(|value| value.to_string());
         let is_judged = has_chat_judge && text.chars().count() <= JUDGED_CHARS_MAX;
 

@@ -8,8 +8,8 @@ use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Entry, Subject, tenant};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::time::Micros;
-use candor_records::persons;
-use candor_records::schema::CaptureMethod;
+use candor_records::record::persons;
+use candor_records::record::schema::CaptureMethod;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -89,7 +89,7 @@ fn owner(subject: Subject, persons: Vec<String>, occurred: Micros) -> WaitingRec
         subject,
         PROMPT,
         "",
-        candor_records::json::to_canonical(&fields),
+        candor_records::value::json::to_canonical(&fields),
     );
     WaitingRecord::new(&record, occurred)
 }

@@ -4,8 +4,8 @@ use candor_client::internal::{ClientExt as _, words_ids};
 use candor_client::{Client, Error, Search};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::internal::search_names;
-use candor_records::schema::field;
-use candor_records::view::Record;
+use candor_records::record::schema::field;
+use candor_records::record::view::Record;
 
 use super::matcher::MatchAttempt;
 use super::records::PROMPT;

@@ -157,7 +157,9 @@ impl Ledger {
         let found = self.barrier().await.find_records(&search).await.unwrap();
         let bodies = found.entries.iter().rev().map(|item| &item.entry.body);
         let fields = |body: &Body| match body {
-            Body::RecordAdd(add) => Some(candor_records::json::from_canonical(&add.record).into()),
+            Body::RecordAdd(add) => {
+                Some(candor_records::value::json::from_canonical(&add.record).into())
+            }
             _ => None,
         };
         bodies.filter_map(fields).collect()

@@ -14,8 +14,8 @@ use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::packing::Form;
-use candor_records::schema::{CaptureMethod, field};
-use candor_records::wire::events::Framing;
+use candor_records::record::schema::{CaptureMethod, field};
+use candor_records::transcript::wire::events::Framing;
 use futures::StreamExt as _;
 use tokio::time::Instant;
 

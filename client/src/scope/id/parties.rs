@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Subject, tenant};
-use candor_records::action::is_shareable_session;
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::Record;
+use candor_records::record::action::is_shareable_session;
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
 
 use super::{CaseLink, CaseSet};
 use crate::client::Client;

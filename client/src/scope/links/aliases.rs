@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Entry, tenant};
-use candor_records::retraction;
-use candor_records::schema::{CaptureMethod, RecordKind, field};
-use candor_records::view::Record;
+use candor_records::record::retraction;
+use candor_records::record::schema::{CaptureMethod, RecordKind, field};
+use candor_records::record::view::Record;
 
 /// The most ancestors in which a span's person is looked for. Parents may form a cycle.
 const ANCESTORS_MAX: usize = 64;

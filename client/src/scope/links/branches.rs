@@ -11,10 +11,10 @@ use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::name_problem;
 use candor_ledger::rules::id_name;
-use candor_records::lineage::is_turn;
-use candor_records::schema::field;
-use candor_records::turn::{TurnMarks, branch_key};
-use candor_records::view::Record;
+use candor_records::case::lineage::is_turn;
+use candor_records::record::schema::field;
+use candor_records::record::turn::{TurnMarks, branch_key};
+use candor_records::record::view::Record;
 
 use crate::client::Client;
 use crate::error::Error;

@@ -1,9 +1,9 @@
 //! The IDs by which a review or an outcome can mean a call.
 
 use candor_ledger::canonical::Object;
-use candor_records::action::{Observer, is_shareable_session};
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::Record;
+use candor_records::record::action::{Observer, is_shareable_session};
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
 
 /// Whether a record only says something about a decision or a call.
 pub fn is_remark(kind: &str) -> bool {

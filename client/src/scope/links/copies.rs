@@ -9,9 +9,9 @@ use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::name_problem;
 use candor_ledger::rules::id_name;
-use candor_records::action::{ActionId, Link, Marks, Observer, record_id};
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::Record;
+use candor_records::record::action::{ActionId, Link, Marks, Observer, record_id};
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
 
 use crate::client::Client;
 use crate::error::Error;

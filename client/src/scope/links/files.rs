@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use candor_ledger::entry::Entry;
 use candor_ledger::rules::id_name;
-use candor_records::action::Observer;
-use candor_records::files;
-use candor_records::schema::RecordKind;
-use candor_records::view::Record;
+use candor_records::record::action::Observer;
+use candor_records::record::schema::RecordKind;
+use candor_records::record::view::Record;
+use candor_records::transcript::uploads;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -36,7 +36,7 @@ pub(crate) enum OtherUsers {
 pub(crate) async fn find(client: &Client, own: &[Record<'_>]) -> Result<Vec<Upload>, Error> {
     let links = own
         .iter()
-        .filter_map(|link| Some((files::linked_by(*link)?, &link.entry.actor)));
+        .filter_map(|link| Some((uploads::linked_by(*link)?, &link.entry.actor)));
     let links: BTreeSet<_> = links.collect();
     let searches = links.iter().map(|(key, _)| by_trace(id_name(key)));
     let pages = client.find_newest(searches.collect(), USES_MAX).await?;

@@ -7,10 +7,10 @@ use std::ops::Range;
 
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_records::quotes::{OwnWords, Quotation, Witnesses};
-use candor_records::schema::{RecordKind, field};
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
+use candor_records::transcript::quotes::{OwnWords, Quotation, Witnesses};
 use candor_records::transcript::{Content, role};
-use candor_records::view::Record;
 use futures::future::try_join_all;
 
 use crate::client::Client;

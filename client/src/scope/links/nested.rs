@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use candor_ledger::entry::{Entry, Subject, tenant};
 use candor_ledger::internal::name_problem;
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::Record;
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
 
 use crate::client::Client;
 use crate::error::Error;

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_proto::ErrorCode;
-use candor_records::schema::{CaptureMethod, field};
+use candor_records::record::schema::{CaptureMethod, field};
+use candor_records::record::view::Record;
 use candor_records::transcript::role;
-use candor_records::view::Record;
 
 use crate::cache::outputs::output_in;
 use crate::client::Client;

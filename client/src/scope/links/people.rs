@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::Subject;
-use candor_records::view::Record;
+use candor_records::record::view::Record;
 
 use super::aliases::persons;
 use crate::client::Client;

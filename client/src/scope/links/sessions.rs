@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::time::Micros;
 use candor_proto::ErrorCode;
-use candor_records::action::Observer;
-use candor_records::names;
-use candor_records::schema::{RecordKind, field};
+use candor_records::record::action::Observer;
+use candor_records::record::names;
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::turn::KEY_PREFIX;
+use candor_records::record::view::Record;
 use candor_records::transcript::role;
-use candor_records::turn::KEY_PREFIX;
-use candor_records::view::Record;
 
 use crate::client::Client;
 use crate::error::Error;

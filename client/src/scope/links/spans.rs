@@ -22,9 +22,9 @@ use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::name_problem;
-use candor_records::action::{Link, Observer};
-use candor_records::schema::field;
-use candor_records::view::Record;
+use candor_records::record::action::{Link, Observer};
+use candor_records::record::schema::field;
+use candor_records::record::view::Record;
 
 use crate::client::Client;
 use crate::error::Error;

@@ -9,7 +9,7 @@ use super::json::{items, other_members};
 use super::message::{self, data, is_message};
 use super::model::{Block, Part, Speaker};
 use super::stream;
-use crate::wire::fields::Fields as _;
+use crate::transcript::wire::fields::Fields as _;
 
 /// The members of a request that hold its system prompt.
 pub(super) const SYSTEM: &[&str] = &[

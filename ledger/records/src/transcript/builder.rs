@@ -13,11 +13,11 @@ use super::model::{Block, Part, Speaker, Tool, ToolResult, Transcript, Turn};
 use super::recent::RecentRequests;
 use super::source::Source;
 use super::tools::{Observer, ToolCalls};
-use crate::action::record_id;
 use crate::case::Case;
-use crate::names;
-use crate::schema::{CaptureMethod, RecordKind, field};
-use crate::view::Record;
+use crate::record::action::record_id;
+use crate::record::names;
+use crate::record::schema::{CaptureMethod, RecordKind, field};
+use crate::record::view::Record;
 
 /// The model calls on one page of the console.
 const PAGE_CALLS: usize = 100;

@@ -8,8 +8,8 @@ use super::body::{self, Request};
 use super::message::{self, embedded_file};
 use super::model::{Block, Part, Speaker};
 use super::{json, stream};
-use crate::wire::events::Framing;
-use crate::wire::multipart;
+use crate::transcript::wire::events::Framing;
+use crate::transcript::wire::multipart;
 
 /// The roles of the contents that a transcript is made from.
 pub mod role {

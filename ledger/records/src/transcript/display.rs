@@ -7,10 +7,10 @@ use candor_ledger::escape::escaped;
 
 use super::model::{Block, Part, Speaker, Tool, ToolResult};
 use crate::case::Case;
-use crate::layout::Layout;
-use crate::names;
-use crate::schema::{ServedFrom, Status, field};
-use crate::view::{Record, seconds};
+use crate::record::layout::Layout;
+use crate::record::names;
+use crate::record::schema::{ServedFrom, Status, field};
+use crate::record::view::{Record, seconds};
 
 /// The ledger's facts about a turn or a tool.
 #[derive(Clone, Debug)]

@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value};
 
-pub(super) use crate::wire::fields::items;
-use crate::wire::fields::{is_blank, parse_lenient, without_lone_surrogates};
+pub(super) use crate::transcript::wire::fields::items;
+use crate::transcript::wire::fields::{is_blank, parse_lenient, without_lone_surrogates};
 
 /// The most levels in the name of an attribute.
 const FLAT_DEPTH_MAX: usize = 16;

@@ -7,8 +7,8 @@ use serde_json::{Map, Value};
 
 use super::json::{self, items, other_members};
 use super::model::{Block, Part, Speaker, Tool, ToolResult};
-use crate::wire::fields::{Fields as _, to_text};
-use crate::wire::message::{
+use crate::transcript::wire::fields::{Fields as _, to_text};
+use crate::transcript::wire::message::{
     CALL_IDS, CALLS, Call, Outcome, RESULTS, Reply, Role, TOOL_NAMES, ToolPart, listed_calls,
 };
 

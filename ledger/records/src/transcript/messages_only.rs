@@ -9,8 +9,8 @@ use super::body::{MESSAGES, SYSTEM};
 use super::content::{Content, Decoded, role};
 use super::json;
 use super::model::{Block, Part, Speaker, Transcript};
-use crate::credentials::is_same_name;
-use crate::wire::fields::Fields as _;
+use crate::record::credentials::is_same_name;
+use crate::transcript::wire::fields::Fields as _;
 
 /// The members that messages and their parts consist of.
 const STRUCTURE: &[&str] = &[

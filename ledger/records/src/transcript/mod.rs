@@ -16,13 +16,17 @@ mod json;
 mod message;
 mod messages_only;
 mod model;
+pub mod quotes;
 mod recent;
+pub mod response_words;
 mod source;
 mod stream;
 mod terminal;
 #[cfg(test)]
 mod tests;
 mod tools;
+pub mod uploads;
+pub mod wire;
 mod withhold;
 
 pub use builder::{Builder, is_step};

@@ -9,8 +9,8 @@ use super::content::{Content, Decoded, UNREADABLE_PREFIX, role};
 use super::json;
 use super::model::{Block, Part, Speaker};
 use super::recent::RecentRequests;
-use crate::schema::{RecordKind, field};
-use crate::view::Record;
+use crate::record::schema::{RecordKind, field};
+use crate::record::view::Record;
 
 const RESPONSE_ROLES: &[&str] = &[role::ANSWER, role::ANSWER_TEXT, role::OUTPUT];
 

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use super::json;
-use crate::wire::deltas::{Change, ItemEvent};
-use crate::wire::events::{self, EventSplitter, Framing};
-use crate::wire::fields::{Fields as _, is_blank};
-use crate::wire::frames::EventMessage;
-use crate::wire::message::Call;
-use crate::wire::text_run::TextRun;
+use crate::transcript::wire::deltas::{Change, ItemEvent};
+use crate::transcript::wire::events::{self, EventSplitter, Framing};
+use crate::transcript::wire::fields::{Fields as _, is_blank};
+use crate::transcript::wire::frames::EventMessage;
+use crate::transcript::wire::message::Call;
+use crate::transcript::wire::text_run::TextRun;
 
 /// The members that servers repeat in each piece, instead of continuing them.
 const REPEATED: [&str; 7] = [

@@ -12,7 +12,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::internal::output::OUTPUT_ROLE;
 use candor_ledger::internal::{base64, without_repeated_lookups};
 use candor_ledger::time::Micros;
-use candor_records::timeline::seconds;
+use candor_records::judge::timeline::seconds;
 use candor_records::transcript::{Content, role};
 use serde::Serialize;
 

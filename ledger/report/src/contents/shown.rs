@@ -4,7 +4,7 @@ use candor_ledger::contents::Contents;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::evidence::Evidence;
 use candor_ledger::internal::base64;
-use candor_records::timeline::describe_content;
+use candor_records::judge::timeline::describe_content;
 use candor_records::transcript::{Caption, Captions, Part, visible};
 use serde::Serialize;
 

@@ -11,13 +11,13 @@ use candor_ledger::ids::Seq;
 use candor_ledger::internal::ContentsExt as _;
 use candor_ledger::internal::packing::Form;
 use candor_ledger::verify::Finding;
-use candor_records::credentials::{self, Certainty};
-use candor_records::response_words;
-use candor_records::schema::{CaptureMethod, field};
+use candor_records::record::credentials::{self, Certainty};
+use candor_records::record::schema::{CaptureMethod, field};
+use candor_records::record::view::Record;
+use candor_records::transcript::response_words;
 use candor_records::transcript::{
     self, Block, Part, Speaker, SystemPrompts, Transcript, Turn, has_more_than_messages,
 };
-use candor_records::view::Record;
 
 use super::case::CaseContents;
 use crate::bundle::{Content, StatedTexts, StatedTurn};

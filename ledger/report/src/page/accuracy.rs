@@ -2,8 +2,8 @@
 
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::Model;
-use candor_records::schema::field;
-use candor_records::view::{Record, value_text};
+use candor_records::record::schema::field;
+use candor_records::record::view::{Record, value_text};
 
 use super::words::{ITEMS_MAX, NAME_CHARS_MAX, counted, join_first, number, truncate};
 use crate::cases::Selection;

@@ -1,6 +1,6 @@
 //! Names cases on a first page, which from layout 6 on has no ID in hexadecimal.
 
-use candor_records::layout::Layout;
+use candor_records::record::layout::Layout;
 
 use super::words::{NAME_CHARS_MAX, day, number, readable, truncate};
 use crate::cases::Case;

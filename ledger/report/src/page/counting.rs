@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::index::Event;
-use candor_records::findings::Action;
-use candor_records::label::Label;
-use candor_records::layout::Layout;
-use candor_records::mandate::{Question, Rating, ReviewState};
-use candor_records::review::Review;
-use candor_records::schema::{Field, Json, field};
-use candor_records::timeline::capture_under;
-use candor_records::view::value_text;
+use candor_records::case::review::Review;
+use candor_records::judge::findings::Action;
+use candor_records::judge::mandate::{Question, Rating, ReviewState};
+use candor_records::judge::timeline::capture_under;
+use candor_records::record::layout::Layout;
+use candor_records::record::schema::{Field, Json, field};
+use candor_records::record::view::value_text;
+use candor_records::value::label::Label;
 
 use super::exceptions::Violation;
 use super::gaps::open_reason;

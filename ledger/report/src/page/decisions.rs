@@ -1,7 +1,7 @@
 //! The section "What was decided" of a report's first page.
 
 use candor_ledger::time::Micros;
-use candor_records::layout::Layout;
+use candor_records::record::layout::Layout;
 
 use super::accuracy;
 use super::gaps::REASON_CHARS_MAX;

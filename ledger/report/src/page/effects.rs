@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use candor_records::label::Label;
-use candor_records::layout::Layout;
-use candor_records::mandate::{Approvals, Finding, Rating};
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::Record;
+use candor_records::judge::mandate::{Approvals, Finding, Rating};
+use candor_records::record::layout::Layout;
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
+use candor_records::value::label::Label;
 
 use super::case_names::{self, case_name};
 use super::decisions::most_frequent;

@@ -1,16 +1,15 @@
 //! Everything that went wrong, with what was done about it.
 
 use candor_ledger::time::Micros;
-use candor_records::findings::{Action, FindingState, Kind, Step, basis_of, violations};
-use candor_records::layout::Layout;
-use candor_records::mandate::Finding;
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::Record;
+use candor_records::judge::findings::{Action, FindingState, Kind, Step, basis_of, violations};
+use candor_records::judge::mandate::Finding;
+use candor_records::record::layout::Layout;
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
 
 use super::html::{Html, cell};
-use super::measures;
-use super::totals;
 use super::words::{breach, counted, day, number, reason};
+use super::{measures, totals};
 use crate::bundle::{Remark, Topic};
 use crate::cases::{Case, Selection};
 

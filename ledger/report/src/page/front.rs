@@ -6,22 +6,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Entry, Subject};
-use candor_records::layout::Layout;
-use candor_records::mandate::{Document, Mandate, Question, document_title};
-use candor_records::schema::{ModelEvent, RecordKind, field};
-use candor_records::view::Record;
+use candor_records::judge::mandate::{Document, Mandate, Question, document_title};
+use candor_records::record::layout::Layout;
+use candor_records::record::schema::{ModelEvent, RecordKind, field};
+use candor_records::record::view::Record;
 
 use super::case_names::case_name;
-use super::decisions;
 use super::exceptions::{Response, Violation, describe_findings, is_failed_test};
 use super::gaps::{self, REASON_CHARS_MAX};
 use super::html::{Html, Text, cell};
 use super::sections::required_flag;
-use super::totals;
 use super::words::{
     ITEMS_MAX, NAME_CHARS_MAX, breach, counted, day, join_first, number, readable, truncate,
 };
-use super::{headline, measures};
+use super::{decisions, headline, measures, totals};
 use crate::bundle::{Completeness, Topic};
 use crate::cases::{Case, ModelName, Selection, approver_list};
 

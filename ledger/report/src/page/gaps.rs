@@ -1,8 +1,8 @@
 //! Lists, in plain words, what a report's records do not show.
 
-use candor_records::layout::Layout;
-use candor_records::mandate::{Question, Rating};
-use candor_records::timeline::seconds;
+use candor_records::judge::mandate::{Question, Rating};
+use candor_records::judge::timeline::seconds;
+use candor_records::record::layout::Layout;
 
 use super::words::{claim, counted, readable, reason, truncate};
 use crate::bundle::{Bundle, Completeness, Topic};

@@ -1,7 +1,7 @@
 //! The coloured paragraph with which a report on a period or a case opens.
 
-use candor_records::layout::Layout;
-use candor_records::mandate::Rating;
+use candor_records::judge::mandate::Rating;
+use candor_records::record::layout::Layout;
 
 use super::exceptions::is_failed_test;
 use super::html::Html;

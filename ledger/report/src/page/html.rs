@@ -4,8 +4,8 @@
 use std::fmt::{self, Write as _};
 
 use candor_ledger::escape::escaped;
-use candor_records::layout::Layout;
-use candor_records::mandate::Rating;
+use candor_records::judge::mandate::Rating;
+use candor_records::record::layout::Layout;
 
 /// Marks a part that anybody could have written.
 pub(super) const NOT_VERIFIED: &str = "<b class=\"badge\">Not verified</b>";

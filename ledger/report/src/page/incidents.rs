@@ -1,8 +1,8 @@
 //! What the first page tells from layout 5 on, beside the violations. Closing a finding never removes it.
 
 use candor_ledger::rules::HoldAction;
-use candor_records::schema::field;
-use candor_records::view::Record;
+use candor_records::record::schema::field;
+use candor_records::record::view::Record;
 
 use super::case_names::{self, case_name};
 use super::decisions::most_frequent;

@@ -1,7 +1,7 @@
 //! The order of a report's parts in each layout.
 
 use candor_ledger::time::Micros;
-use candor_records::layout::Layout;
+use candor_records::record::layout::Layout;
 
 use super::exceptions::{self, Violation};
 use super::html::Html;

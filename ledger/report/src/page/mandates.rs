@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
-use candor_records::mandate::{Approvals, Mandate};
+use candor_records::judge::mandate::{Approvals, Mandate};
 
 use super::front::describe_approval;
 use super::gaps::REASON_CHARS_MAX;

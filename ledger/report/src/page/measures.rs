@@ -1,8 +1,8 @@
 //! The tests of fairness and drift that a report lists.
 
 use candor_ledger::time::Micros;
-use candor_records::findings::{Action, Kind, Step};
-use candor_records::layout::Layout;
+use candor_records::judge::findings::{Action, Kind, Step};
+use candor_records::record::layout::Layout;
 
 use crate::bundle::{Remark, Topic};
 use crate::cases::Selection;

@@ -6,7 +6,7 @@
 
 use candor_ledger::internal::quoted;
 use candor_ledger::verify::{Fault, Finding};
-use candor_records::timeline::Timeline;
+use candor_records::judge::timeline::Timeline;
 use candor_records::transcript::Transcript;
 
 use crate::bundle::Bundle;

@@ -4,8 +4,8 @@
 //! No mandate or failure is left out to save room, so a troubled period can take a second sheet.
 
 use candor_ledger::entry::Entry;
-use candor_records::layout::Layout;
-use candor_records::mandate::Rating;
+use candor_records::judge::mandate::Rating;
+use candor_records::record::layout::Layout;
 
 use super::case_names::{is_hexadecimal, without_ids};
 use super::exceptions::Violation;

@@ -1,12 +1,12 @@
 //! The opening of a report on a person: each decision with its reasons, in plain words.
 
 use candor_ledger::entry::Body;
-use candor_records::layout::Layout;
-use candor_records::mandate::{Question, Rating, ReviewState};
-use candor_records::review::{Review, ReviewAction};
-use candor_records::schema::{RecordKind, field};
-use candor_records::timeline::describe_content_under;
-use candor_records::view::{Record, value_text};
+use candor_records::case::review::{Review, ReviewAction};
+use candor_records::judge::mandate::{Question, Rating, ReviewState};
+use candor_records::judge::timeline::describe_content_under;
+use candor_records::record::layout::Layout;
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::{Record, value_text};
 
 use super::exceptions::{Violation, describe_findings};
 use super::html::Html;

@@ -5,11 +5,11 @@ use std::fmt;
 
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::internal::caveat::Caveat;
-use candor_records::layout::Layout;
-use candor_records::mandate::{Answer, Question, Rating, ReviewState};
-use candor_records::schema::{Json, field};
-use candor_records::timeline::{Capture, capture, seconds};
-use candor_records::view::value_text;
+use candor_records::judge::mandate::{Answer, Question, Rating, ReviewState};
+use candor_records::judge::timeline::{Capture, capture, seconds};
+use candor_records::record::layout::Layout;
+use candor_records::record::schema::{Json, field};
+use candor_records::record::view::value_text;
 
 use super::exceptions::note_further_cases;
 use super::html::{Badge, Html, Text, cell};

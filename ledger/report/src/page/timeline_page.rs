@@ -9,10 +9,10 @@ use candor_ledger::entry::{Body, Entry, Subject, tenant};
 use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::internal::{ContentsExt as _, base64, parse_base64};
 use candor_ledger::verify::{Fault, Finding};
-use candor_records::layout::Layout;
-use candor_records::mandate::Approvals;
-use candor_records::names;
-use candor_records::timeline::Timeline;
+use candor_records::judge::mandate::Approvals;
+use candor_records::judge::timeline::Timeline;
+use candor_records::record::layout::Layout;
+use candor_records::record::names;
 use serde::{Deserialize, Serialize};
 
 use super::find_edit;

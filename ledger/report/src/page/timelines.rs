@@ -6,9 +6,11 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::base64;
 use candor_ledger::rules::roles::{Role, RoleEntry, Roles};
-use candor_records::layout::Layout;
-use candor_records::mandate::{Judgement, Question, Vocabulary};
-use candor_records::timeline::{Step, Timeline, describe_content_under, missing_chapters, seconds};
+use candor_records::judge::mandate::{Judgement, Question, Vocabulary};
+use candor_records::judge::timeline::{
+    Step, Timeline, describe_content_under, missing_chapters, seconds,
+};
+use candor_records::record::layout::Layout;
 use candor_records::transcript::{Captions, Transcript};
 
 use super::html::{Badge, Html, Text, cell};

@@ -1,7 +1,7 @@
 //! Numbers, dates and answers for a reader who does not know Candor.
 
 use candor_ledger::time::Micros;
-use candor_records::mandate::{Finding, Question};
+use candor_records::judge::mandate::{Finding, Question};
 
 const MONTHS: [&str; 12] = [
     "January",

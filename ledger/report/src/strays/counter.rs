@@ -7,9 +7,9 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::index::Event;
 use candor_ledger::time::Micros;
-use candor_records::findings::{Cause, FindingState, Step};
-use candor_records::mandate::Approvals;
-use candor_records::view::Record;
+use candor_records::judge::findings::{Cause, FindingState, Step};
+use candor_records::judge::mandate::Approvals;
+use candor_records::record::view::Record;
 
 use super::counts::{Count, EventCounts, Resolution, StrayGroup};
 use super::labels::{Fit, Labels, Reason, Sort};

@@ -3,10 +3,10 @@
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Entry;
 use candor_ledger::index::Event;
-use candor_records::model_identity::{ModelIdentity, VersionedName};
-use candor_records::names;
-use candor_records::schema::{Field, Json, RecordKind, field};
-use candor_records::view::{Record, value_text};
+use candor_records::case::model_identity::{ModelIdentity, VersionedName};
+use candor_records::record::names;
+use candor_records::record::schema::{Field, Json, RecordKind, field};
+use candor_records::record::view::{Record, value_text};
 use serde::{Deserialize, Serialize};
 
 use crate::scope::Scope;

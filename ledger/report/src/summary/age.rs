@@ -11,7 +11,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::internal::clock::{interval, is_well_before};
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding, NoteReport};
-use candor_records::timeline::seconds;
+use candor_records::judge::timeline::seconds;
 
 /// The time by which a file may be dated ahead of the reader's clock.
 pub const FUTURE_TOLERANCE_MS: u64 = 60_000;

@@ -10,9 +10,9 @@ use candor_ledger::ids::Seq;
 use candor_ledger::index::{By, Coverage, IndexReport, Name};
 use candor_ledger::internal::quoted;
 use candor_ledger::verify::{Outcome, Report, Verdict};
-use candor_records::lineage::is_turn;
-use candor_records::timeline::{Timeline, seconds};
-use candor_records::view::Record;
+use candor_records::case::lineage::is_turn;
+use candor_records::judge::timeline::{Timeline, seconds};
+use candor_records::record::view::Record;
 
 use super::age::Age;
 use super::layout::{cut, join_first};

@@ -2,7 +2,7 @@
 
 use candor_ledger::internal::quoted;
 use candor_ledger::time::Micros;
-use candor_records::timeline::seconds;
+use candor_records::judge::timeline::seconds;
 
 /// The parts of the question that the reader stated. The file chooses the others.
 #[derive(Clone, Debug, Default)]

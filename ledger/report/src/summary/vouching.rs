@@ -5,7 +5,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::internal::clock::interval;
 use candor_ledger::policy::Caveat;
-use candor_records::timeline::seconds;
+use candor_records::judge::timeline::seconds;
 
 use super::layout::join_first;
 

@@ -15,7 +15,7 @@ use candor_ledger::internal::packing::{Dependencies, Form};
 use candor_ledger::internal::piece::{Piece, RUN_LEN_MIN, Run};
 use candor_ledger::internal::{ContentsExt as _, export_request_id};
 use candor_ledger::tree::leaf_hash;
-use candor_records::json::to_canonical;
+use candor_records::value::json::to_canonical;
 use candor_test_support::indexed;
 use candor_test_support::sample::TENANT;
 use rand::RngExt as _;

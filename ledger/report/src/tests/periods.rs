@@ -13,10 +13,10 @@ use candor_ledger::rules::roles;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::leaf_hash;
 use candor_ledger::verify::{Outcome, Verdict};
-use candor_records::findings::{Cause, Step};
-use candor_records::json::to_canonical;
-use candor_records::mandate::{Approvals, Rating};
-use candor_records::zone::Zone;
+use candor_records::judge::findings::{Cause, Step};
+use candor_records::judge::mandate::{Approvals, Rating};
+use candor_records::value::json::to_canonical;
+use candor_records::value::zone::Zone;
 use candor_storage::index::Temporary;
 use candor_test_support::indexed::{self, Indexed};
 use candor_test_support::sample::{Sample, TENANT};
@@ -264,8 +264,8 @@ impl Ledger {
 }
 
 fn model_names(entry: &Entry) -> Option<Vec<Name>> {
-    let record = candor_records::view::Record::of(entry)?;
-    let spellings = record.model_spellings(candor_records::view::Revision::V3);
+    let record = candor_records::record::view::Record::of(entry)?;
+    let spellings = record.model_spellings(candor_records::record::view::Revision::V3);
     let name = |(name, version)| Name::lifecycle(name, version);
     let all_versions = record.model().map(|model| (model.name, None));
     Some(
@@ -816,7 +816,7 @@ fn a_report_names_the_ignored_override_and_cannot_drop_the_meaning_from_another_
         ledger.add("app", &subject, "outcome", &json!({"action": action}));
     }
 
-    let mut vocabulary = candor_records::mandate::Vocabulary::default();
+    let mut vocabulary = candor_records::judge::mandate::Vocabulary::default();
     vocabulary.add("x", Some("approved"));
     vocabulary.add("y", Some("declined"));
     let fields = vocabulary.to_fields().into_json().into();

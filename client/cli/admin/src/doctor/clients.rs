@@ -9,9 +9,9 @@ use candor_client::{Connection, Fault, KeyRing, Search};
 use candor_ledger::checkpoint::majority;
 use candor_ledger::entry::tenant::Register;
 use candor_ledger::escape::escaped;
-use candor_records::mandate::Approvals;
-use candor_records::names;
-use candor_records::schema::RecordKind;
+use candor_records::judge::mandate::Approvals;
+use candor_records::record::names;
+use candor_records::record::schema::RecordKind;
 use futures::future::join_all;
 
 use super::nodes::Nodes;

@@ -4,8 +4,8 @@ use candor_client::internal::ClientExt as _;
 use candor_client::{ChangeOptions, Client};
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::expiry::{ExpiryRecord, Positions, Removal, Totals};
-use candor_records::json::to_canonical;
-use candor_records::settings::{Organisation, Section, SignIn};
+use candor_records::judge::settings::{Organisation, Section, SignIn};
+use candor_records::value::json::to_canonical;
 use serde_json::{Value, json};
 
 use super::{Shell, setup, start};

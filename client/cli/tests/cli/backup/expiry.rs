@@ -12,8 +12,8 @@ use candor_ledger::internal::expiry::{Expiring, ExpiryRecord, Positions, Removal
 use candor_ledger::rules::roles::{Role, RoleChange};
 use candor_local::{Cluster, Setup};
 use candor_node::api::principal::Right;
-use candor_records::json::to_canonical;
-use candor_records::settings::Section;
+use candor_records::judge::settings::Section;
+use candor_records::value::json::to_canonical;
 use serde_json::json;
 
 use super::erased::is_on_disk;
@@ -96,7 +96,7 @@ async fn expire(client: &Client, subjects: &[Subject]) {
     }
 
     let first_list = lists.first().unwrap();
-    let counts = candor_records::expiry::count(std::iter::empty(), first_list, &entries);
+    let counts = candor_records::judge::expiry::count(std::iter::empty(), first_list, &entries);
     let declaration = expiring.declaration(lists, 1, Some("all"), counts);
     let removal = Removal {
         floor_ms: declaration.floor_ms,

@@ -12,7 +12,7 @@ use candor_ledger::entry::Subject;
 use candor_local::Setup;
 use candor_local::directories::list_files;
 use candor_node::api::principal::Right;
-use candor_records::privacy::intake_policy;
+use candor_records::record::privacy::intake_policy;
 use serde_json::{Value, json};
 
 use super::{assert_contains, cluster, run, run_failing};

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::ids::Seq;
 use candor_records::case::Case;
-use candor_records::mandate::{Answer, Finding, Judgement, Question, Rating};
-use candor_records::view::{Record, Revision};
+use candor_records::judge::mandate::{Answer, Finding, Judgement, Question, Rating};
+use candor_records::record::view::{Record, Revision};
 
 use super::{SegmentHeader, VerdictRow};
 use crate::governance::Summary;

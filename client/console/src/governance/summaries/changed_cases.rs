@@ -9,7 +9,7 @@ use std::ops::Range;
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
 use candor_records::case::Case;
-use candor_records::mandate::Judgement;
+use candor_records::judge::mandate::Judgement;
 use serde::{Deserialize, Serialize};
 
 use super::{SegmentHeader, VerdictRow, Verdicts};

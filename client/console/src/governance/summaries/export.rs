@@ -1,6 +1,6 @@
 //! Hands out how a segment has changed the verdicts and results of its cases, for other engines.
 
-use candor_records::mandate::{Question, Rating};
+use candor_records::judge::mandate::{Question, Rating};
 
 use super::{ALL_TIME, SegmentHeader, Summaries, VerdictRow};
 use crate::governance::{Judge, ResultChange};

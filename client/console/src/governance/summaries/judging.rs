@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use candor_ledger::entry::Entry;
 use candor_ledger::time::Micros;
 use candor_records::case::Case;
-use candor_records::mandate::GrowingCase;
+use candor_records::judge::mandate::GrowingCase;
 
 use super::answers::{CaseAnswers, violations};
 use super::result_log::ResultBatch;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use candor_ledger::time::Micros;
 use candor_records::case::Case;
-use candor_records::mandate::Rating;
+use candor_records::judge::mandate::Rating;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};

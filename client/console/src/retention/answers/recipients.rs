@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use candor_client::internal::{Link, Verb, output_in};
 use candor_ledger::entry::{Body, Entry};
-use candor_records::schema::field;
-use candor_records::view::Record;
+use candor_records::record::schema::field;
+use candor_records::record::view::Record;
 
 use super::{Owner, with_owners};
 use crate::replica::Snapshot;

@@ -8,7 +8,7 @@ use anyhow::ensure;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::expiry::{Binding, Obstacle, RetentionPolicy, Revision, Totals};
 use candor_ledger::rules::RULES_V5;
-use candor_records::settings::{Retention, Section};
+use candor_records::judge::settings::{Retention, Section};
 
 pub(crate) mod command;
 pub(crate) mod pending;

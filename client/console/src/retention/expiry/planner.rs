@@ -16,7 +16,7 @@ use candor_ledger::internal::expiry::{
 };
 use candor_ledger::rules::erasure_request;
 use candor_ledger::time::Micros;
-use candor_records::settings::Retention;
+use candor_records::judge::settings::Retention;
 
 use super::pending::is_declared;
 use super::requests::Requests;

@@ -13,8 +13,8 @@ use candor_ledger::internal::expiry::{
 };
 use candor_ledger::internal::record_problem;
 use candor_ledger::rules::{erasure_request, roles, settings};
-use candor_records::expiry::{count, is_context};
-use candor_records::schema::RecordKind;
+use candor_records::judge::expiry::{count, is_context};
+use candor_records::record::schema::RecordKind;
 use candor_runtime::now;
 use tokio::task::block_in_place;
 use tokio::time::sleep;

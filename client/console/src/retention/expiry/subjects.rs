@@ -7,7 +7,7 @@ use candor_ledger::entry::{Body, Entry, Subject, tenant};
 use candor_ledger::internal::expiry::{Facts, Positions, RETENTION_REASON};
 use candor_ledger::internal::owned::provisional_id;
 use candor_ledger::time::Micros;
-use candor_records::turn::TurnId;
+use candor_records::record::turn::TurnId;
 
 use crate::replica::Snapshot;
 use crate::replica::filter::{Filter, KeyColumn};

@@ -9,7 +9,7 @@ use candor_ledger::entry::{Metadata, Subject};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::internal::expiry::ExpiryRecord;
 use candor_ledger::rules::{Operation, Set};
-use candor_records::mandate::Rating;
+use candor_records::judge::mandate::Rating;
 use candor_test_support::mock::TENANT;
 use candor_test_support::sample::fields;
 use serde_json::{Value, json};

@@ -3,7 +3,7 @@
 use candor_client::Client;
 use candor_client::internal::ClientExt as _;
 use candor_ledger::rules::roles::{NOW, Role, RoleChange};
-use candor_records::settings::Section;
+use candor_records::judge::settings::Section;
 
 use super::submission::Outcome;
 use crate::settings::{Change, import_files};

@@ -11,7 +11,7 @@ use candor_client::internal::ClientExt as _;
 use candor_client::{Caller, Client};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::rules::roles::{NOW, Role, RoleChange, SIGN_IN_PREFIX};
-use candor_records::settings::{Group, Settings, SignIn};
+use candor_records::judge::settings::{Group, Settings, SignIn};
 use candor_runtime::now;
 use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};

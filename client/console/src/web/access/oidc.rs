@@ -17,7 +17,7 @@ use candor_client::Client;
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::escape::escaped;
 use candor_ledger::text;
-use candor_records::settings::SignIn;
+use candor_records::judge::settings::SignIn;
 use jsonwebtoken::jwk::JwkSet;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use parking_lot::Mutex;

@@ -4,7 +4,7 @@ use askama::Template;
 use axum::Form;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
-use candor_records::zone::Zone;
+use candor_records::value::zone::Zone;
 use serde::Deserialize;
 
 use super::session::User;

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use candor_ledger::entry::Entry;
 use candor_records::case::Case;
-use candor_records::mandate::{Approvals, Judgement, Rating, ReviewState};
-use candor_records::review::ReviewAction;
-use candor_records::schema::RecordKind;
-use candor_records::view::is_trial_environment;
+use candor_records::case::review::ReviewAction;
+use candor_records::judge::mandate::{Approvals, Judgement, Rating, ReviewState};
+use candor_records::record::schema::RecordKind;
+use candor_records::record::view::is_trial_environment;
 use tokio::task::{block_in_place, consume_budget};
 use tokio::time::timeout;
 

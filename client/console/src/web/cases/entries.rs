@@ -5,8 +5,8 @@ use axum::extract::{Query, State};
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
-use candor_records::schema::field;
-use candor_records::view::Record;
+use candor_records::record::schema::field;
+use candor_records::record::view::Record;
 use serde::Deserialize;
 use tokio::task::block_in_place;
 
@@ -16,13 +16,12 @@ use crate::inventory::{Traits, locate_page};
 use crate::reports::table::Table;
 use crate::sql::seq_condition;
 use crate::sql::window::Source;
-use crate::web::Action;
-use crate::web::Shared;
 use crate::web::access::session::User;
 use crate::web::page::error::{PageResult, render};
 use crate::web::page::frame::{Frame, url};
 use crate::web::page::listing::{Listing, ROWS_FULL_PAGE, requested_rows};
 use crate::web::page::unit::format_time;
+use crate::web::{Action, Shared};
 
 /// The ID of the table.
 const TABLE: &str = "rows";

@@ -6,8 +6,8 @@ use candor_client::Client;
 use candor_client::internal::ClientExt as _;
 use candor_client::internal::find::{Access, Wanted};
 use candor_ledger::entry::{Entry, Subject};
+use candor_records::record::view::Record;
 use candor_records::transcript::{Builder, Content, Speaker, excerpt, role};
-use candor_records::view::Record;
 use tokio::task::block_in_place;
 
 use crate::replica::filter::{Filter, KeyColumn};

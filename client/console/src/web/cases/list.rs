@@ -5,7 +5,7 @@ use std::sync::Arc;
 use askama::Template;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse as _, Response};
-use candor_records::mandate::Rating;
+use candor_records::judge::mandate::Rating;
 use datafusion::arrow::array::{ArrayRef, AsArray as _, RecordBatch, StringArray};
 use datafusion::arrow::compute::{cast, concat_batches};
 use datafusion::arrow::datatypes::DataType;
@@ -22,7 +22,6 @@ use crate::reports::table::{Cell, Table};
 use crate::sql::persons::pseudonyms;
 use crate::sql::window::Source;
 use crate::sql::{number, seq_condition};
-use crate::web::Action;
 use crate::web::access::session::User;
 use crate::web::monitoring::queries::{run_saved, spreadsheet};
 use crate::web::page::error::{PageError, describe_error, render};
@@ -31,7 +30,7 @@ use crate::web::page::frame::{Frame, url};
 use crate::web::page::listing::{Listing, ROWS_FULL_PAGE};
 use crate::web::page::unit::format_thousands;
 use crate::web::page::view::View;
-use crate::web::{Console, Shared};
+use crate::web::{Action, Console, Shared};
 
 /// The ID of the table.
 const TABLE: &str = "rows";

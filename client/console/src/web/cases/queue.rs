@@ -9,18 +9,17 @@ use axum::response::Redirect;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::time::Micros;
 use candor_records::case::Case;
-use candor_records::mandate::Requirement;
+use candor_records::judge::mandate::Requirement;
 use parking_lot::Mutex;
 
 use super::case::consequence::CaseJudge;
 use crate::governance::Judge;
 use crate::sql::seq_condition;
-use crate::web::Action;
-use crate::web::Shared;
 use crate::web::access::session::User;
 use crate::web::page::error::PageError;
 use crate::web::page::frame::{Frame, url};
 use crate::web::page::view::View;
+use crate::web::{Action, Shared};
 
 /// The most urgent cases that are looked at.
 const SEARCHED_MAX: usize = 100;

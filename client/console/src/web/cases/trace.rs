@@ -6,8 +6,10 @@ use askama::Template;
 use axum::extract::State;
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
-use candor_records::schema::{CaptureMethod, Field, RecordKind, Text, ToolPermission, field};
-use candor_records::view::{Record, value_text};
+use candor_records::record::schema::{
+    CaptureMethod, Field, RecordKind, Text, ToolPermission, field,
+};
+use candor_records::record::view::{Record, value_text};
 
 use crate::web::Shared;
 use crate::web::access::session::User;

@@ -5,17 +5,16 @@ use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::NOW;
 use candor_ledger::time::Micros;
-use candor_records::findings::Kind;
-use candor_records::names;
+use candor_records::judge::findings::Kind;
+use candor_records::record::names;
 
 use crate::findings::{Disposition, Facts, FindingStatus, FindingStore};
 use crate::monitoring::saved::SavedAnalysis;
-use crate::web::Action;
-use crate::web::Console;
 use crate::web::access::session::User;
 use crate::web::access::submission::HiddenFields;
 use crate::web::page::frame::{Frame, url};
 use crate::web::page::unit::{format_thousands, format_time, with_plain_times};
+use crate::web::{Action, Console};
 
 /// The number of findings that the inbox lists.
 const OVERVIEW_MAX: usize = 5;

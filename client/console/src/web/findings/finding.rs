@@ -10,12 +10,11 @@ use axum::http::StatusCode;
 use axum::response::Redirect;
 use candor_client::Client;
 use candor_ledger::time::Micros;
-use candor_records::findings::{Action as StepAction, Cause, Kind, NOTE_ROLE, Remedy, Step};
+use candor_records::judge::findings::{Action as StepAction, Cause, Kind, NOTE_ROLE, Remedy, Step};
 
 use super::attention::{FindingItem, escape_text, model_url};
 use crate::findings::steps::{self, NOTE_MAX, StepDraft};
 use crate::findings::{Facts, FindingStatus, FindingStore};
-use crate::web::Action;
 use crate::web::access::seen::stale;
 use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
@@ -26,7 +25,7 @@ use crate::web::page::listing::ROWS_FULL_PAGE;
 use crate::web::page::status::Status;
 use crate::web::page::unit::format_time;
 use crate::web::people::members;
-use crate::web::{Console, Shared};
+use crate::web::{Action, Console, Shared};
 
 /// The most findings that one form changes, and the most steps that a page lists.
 const COUNT_MAX: usize = 100;

@@ -1,7 +1,7 @@
 //! The cases behind the verdict "Governed?", as one bar and one sentence.
 
 use askama::Template;
-use candor_records::mandate::{Question, Rating};
+use candor_records::judge::mandate::{Question, Rating};
 
 use crate::governance::{GOVERNED, Tally};
 use crate::web::page::frame::{Frame, url};

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use axum::extract::Query;
-use candor_records::findings::Kind;
+use candor_records::judge::findings::Kind;
 
 use super::attention::{FindingItem, Invitation, Problems, sort};
 use super::finding::StepForm;

@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
-use candor_records::mandate::{Rating, rests_on_retraction};
-use candor_records::view::Revision;
+use candor_records::judge::mandate::{Rating, rests_on_retraction};
+use candor_records::record::view::Revision;
 use parking_lot::Mutex;
 use tokio::task::block_in_place;
 

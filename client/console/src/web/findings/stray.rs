@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::response::Redirect;
 use candor_client::{ChangeOptions, Client};
 use candor_ledger::ids::Seq;
-use candor_records::findings::{Action as StepAction, Cause, Kind, Remedy};
+use candor_records::judge::findings::{Action as StepAction, Cause, Kind, Remedy};
 use tokio::task::block_in_place;
 
 use super::finding::summarize_results;
@@ -16,12 +16,11 @@ use crate::chat_strays::{Strays, filing};
 use crate::findings::Facts;
 use crate::findings::steps::{self, StepDraft};
 use crate::governance::Judge;
-use crate::web::Action;
 use crate::web::access::seen::stale;
 use crate::web::access::submission::{Outcome, Submission};
 use crate::web::page::error::PageError;
 use crate::web::page::frame::{Frame, url};
-use crate::web::{Console, Shared};
+use crate::web::{Action, Console, Shared};
 
 const STRAYS: &str = "the stray records";
 

@@ -1,7 +1,7 @@
 //! The answers behind the verdict "Governed?", and the cases with each.
 
 use askama::Template;
-use candor_records::mandate::{Finding, Question, Rating};
+use candor_records::judge::mandate::{Finding, Question, Rating};
 use tokio::task::block_in_place;
 
 use crate::governance::{GOVERNED, Judge, Tally, Verdicts};

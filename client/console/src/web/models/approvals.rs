@@ -4,11 +4,11 @@ use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Entry, Model, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
-use candor_records::json::from_canonical;
-use candor_records::mandate::{Mandate, Signatures, document_title};
-use candor_records::privacy::ERASABLE_FIELDS_ROLE;
-use candor_records::schema::{ModelEvent, field};
-use candor_records::view::Record;
+use candor_records::judge::mandate::{Mandate, Signatures, document_title};
+use candor_records::record::privacy::ERASABLE_FIELDS_ROLE;
+use candor_records::record::schema::{ModelEvent, field};
+use candor_records::record::view::Record;
+use candor_records::value::json::from_canonical;
 use candor_runtime::now;
 
 use super::escape_text;

@@ -9,7 +9,7 @@ use candor_client::{ChangeOptions, Client, NewRecord};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::{NOW, Role};
-use candor_records::mandate::Signatures;
+use candor_records::judge::mandate::Signatures;
 
 use super::draft::{MandateDraft, approval_record, draft_path, draft_state};
 use super::{approvals, version_in_form};

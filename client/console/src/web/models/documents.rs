@@ -7,14 +7,12 @@ use candor_client::{ChangeOptions, Client, NewRecord};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_records::mandate::{DOCUMENT_KINDS, DOCUMENT_ROLE, Document, document_title};
-use candor_records::privacy;
-use candor_records::schema::{Field, ModelEvent, RecordFields, RecordKind, Text, field};
+use candor_records::judge::mandate::{DOCUMENT_KINDS, DOCUMENT_ROLE, Document, document_title};
+use candor_records::record::privacy;
+use candor_records::record::schema::{Field, ModelEvent, RecordFields, RecordKind, Text, field};
 use serde::Deserialize;
 
 use super::{escape_text, version_in_form};
-use crate::web::Action;
-use crate::web::Shared;
 use crate::web::access::session::User;
 use crate::web::access::submission::{Outcome, Submission};
 use crate::web::monitoring::queries::file;
@@ -24,6 +22,7 @@ use crate::web::page::frame::Frame;
 use crate::web::page::status::Status;
 use crate::web::page::unit::format_time;
 use crate::web::page::upload::{FIELD, FILE_MIB_MAX, Upload};
+use crate::web::{Action, Shared};
 
 /// A title with more words than the schema's own field keeps permanently. The form says that a title
 /// is permanent, which a program's writer may not expect.

@@ -10,8 +10,8 @@ use axum::response::Redirect;
 use candor_client::{Client, NewRecord};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
-use candor_records::mandate::Mandate;
-use candor_records::schema::{ModelEvent, RecordFields, RecordKind, field};
+use candor_records::judge::mandate::Mandate;
+use candor_records::record::schema::{ModelEvent, RecordFields, RecordKind, field};
 use candor_runtime::now;
 use candor_storage::file;
 use serde::{Deserialize, Serialize};
@@ -19,8 +19,6 @@ use serde_json::json;
 
 use super::terms::Proposal;
 use super::{recent, version_in_form};
-use crate::web::Action;
-use crate::web::Shared;
 use crate::web::access::submission::{Outcome, Submission};
 use crate::web::page::error::PageError;
 use crate::web::page::form::{Fields, InField as _, invalid};
@@ -28,6 +26,7 @@ use crate::web::page::frame::Frame;
 use crate::web::page::status::Status;
 use crate::web::page::unit::format_time;
 use crate::web::tasks::record_task;
+use crate::web::{Action, Shared};
 
 const DIRECTORY: &str = "drafts";
 

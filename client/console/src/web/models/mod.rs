@@ -9,8 +9,8 @@ use axum::extract::State;
 use axum::routing::{get, post};
 use candor_ledger::entry::{Entry, Model, Subject};
 use candor_ledger::escape::escaped;
-use candor_records::model_identity::ModelIdentity;
-use candor_records::names;
+use candor_records::case::model_identity::ModelIdentity;
+use candor_records::record::names;
 use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray, UInt64Array};
 
 mod approvals;

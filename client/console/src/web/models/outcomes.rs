@@ -8,21 +8,20 @@ use axum::extract::State;
 use axum::response::Redirect;
 use candor_client::{ChangeOptions, NewRecord};
 use candor_ledger::ids::Seq;
-use candor_records::mandate::Vocabulary;
-use candor_records::names;
-use candor_records::schema::field;
+use candor_records::judge::mandate::Vocabulary;
+use candor_records::record::names;
+use candor_records::record::schema::field;
 
 use super::approving::require_listed;
 use super::recent::KnownValues;
 use super::version_in_form;
 use crate::governance::Judge;
-use crate::web::Action;
-use crate::web::Shared;
 use crate::web::access::submission::{Outcome, Submission};
 use crate::web::page::error::PageError;
 use crate::web::page::form::invalid;
 use crate::web::page::status::Status;
 use crate::web::page::unit::format_time;
+use crate::web::{Action, Shared};
 
 /// The choice of a result is the result after this, so that none can pass for [`NO_RESULT`].
 pub(super) const RESULT_PREFIX: &str = "result:";

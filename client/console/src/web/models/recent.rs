@@ -6,10 +6,10 @@ use anyhow::ensure;
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::{Entry, Model};
 use candor_ledger::escape::escaped;
-use candor_records::mandate::{Histogram, Limit, Preview, Tail};
-use candor_records::names;
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::{Record, value_text};
+use candor_records::judge::mandate::{Histogram, Limit, Preview, Tail};
+use candor_records::record::names;
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::{Record, value_text};
 use serde_json::{Value, json};
 use tokio::task::block_in_place;
 

@@ -7,7 +7,7 @@ use candor_ledger::digest::TaggedDigest;
 use candor_ledger::escape::escaped;
 use candor_ledger::internal::TaggedDigestExt as _;
 use candor_ledger::time::Micros;
-use candor_records::mandate::{DOCUMENT_KINDS, Mandate};
+use candor_records::judge::mandate::{DOCUMENT_KINDS, Mandate};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -163,7 +163,7 @@ fn parse_other_terms(text: &str) -> Result<Object, String> {
     }
 
     let problem = |error: &str| format!("These terms are invalid: {}.", escaped(error));
-    let json = candor_records::json::parse(text).map_err(|error| problem(&error))?;
+    let json = candor_records::value::json::parse(text).map_err(|error| problem(&error))?;
     // It also shows that each member which the inputs add to has the expected type.
     Mandate::parse(&json).map_err(|error| problem(&error))?;
     Ok(json.as_object().cloned().unwrap_or_default())

@@ -8,8 +8,8 @@ use axum::http::StatusCode;
 use candor_ledger::entry::{Entry, Model, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::GATEWAY;
-use candor_records::mandate::{DOCUMENT_KINDS, Document, Mandate, Preview, Rating};
-use candor_records::names;
+use candor_records::judge::mandate::{DOCUMENT_KINDS, Document, Mandate, Preview, Rating};
+use candor_records::record::names;
 use candor_runtime::now;
 
 use super::approvals::{self, Approval};

@@ -4,18 +4,17 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use candor_ledger::entry::{Entry, Subject};
 use candor_records::case::Case;
-use candor_records::mandate::{Judgement, Question, Rating};
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::value_text;
+use candor_records::judge::mandate::{Judgement, Question, Rating};
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::value_text;
 
 use super::draft::MandateDraft;
 use super::{approvals, escape_text, version_url};
 use crate::governance::{Judge, Verdicts};
-use crate::web::Action;
-use crate::web::Console;
 use crate::web::page::frame::Frame;
 use crate::web::page::row::InboxRow;
 use crate::web::page::unit::{display_name, with_plain_times};
+use crate::web::{Action, Console};
 
 /// The newest cases without evidence that are searched for outcomes.
 const CASES_MAX: usize = 100;

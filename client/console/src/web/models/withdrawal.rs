@@ -5,16 +5,15 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::Redirect;
 use candor_client::{ChangeOptions, NewRecord};
-use candor_records::schema::{ModelEvent, RecordFields, RecordKind, field};
+use candor_records::record::schema::{ModelEvent, RecordFields, RecordKind, field};
 
 use super::approving::{require_listed, version_state};
 use super::version_in_form;
-use crate::web::Action;
-use crate::web::Shared;
 use crate::web::access::submission::{Outcome, Submission};
 use crate::web::page::error::PageError;
 use crate::web::page::form::invalid;
 use crate::web::page::status::Status;
+use crate::web::{Action, Shared};
 
 /// Records a `rollback`, after which the version can be approved again.
 pub(super) async fn record(

@@ -6,8 +6,8 @@ use anyhow::Context as _;
 use askama::Template;
 use axum::extract::State;
 use candor_ledger::escape::escaped;
-use candor_records::mandate::Rating;
-use candor_records::names;
+use candor_records::judge::mandate::Rating;
+use candor_records::record::names;
 use datafusion::arrow::array::{AsArray as _, RecordBatch};
 use datafusion::arrow::datatypes::Float64Type;
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use askama::Template;
 use candor_ledger::escape::escaped;
-use candor_records::findings::Kind;
-use candor_records::mandate::Rating;
+use candor_records::judge::findings::Kind;
+use candor_records::judge::mandate::Rating;
 use tokio::task::block_in_place;
 
 use crate::findings::Disposition;

@@ -1,7 +1,7 @@
 //! Divides a time range into the periods of a chart.
 
 use candor_ledger::time::Micros;
-use candor_records::zone::Zone;
+use candor_records::value::zone::Zone;
 
 use super::chart::Period;
 

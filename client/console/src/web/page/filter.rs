@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use askama::Template;
 use candor_ledger::escape::escaped;
-use candor_records::names;
-use candor_records::view::is_trial_environment;
+use candor_records::record::names;
+use candor_records::record::view::is_trial_environment;
 use tokio::task::{block_in_place, consume_budget};
 
 use super::frame::Frame;

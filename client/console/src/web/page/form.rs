@@ -5,7 +5,7 @@ use std::fmt;
 
 use askama::filters::{Html, escape};
 use candor_ledger::escape::escaped;
-use candor_records::{names, privacy};
+use candor_records::record::{names, privacy};
 use serde::Serialize;
 
 /// The values that a form sent, by name.

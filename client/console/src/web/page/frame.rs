@@ -11,8 +11,8 @@ use axum::response::{IntoResponse as _, Response};
 use candor_client::Caller;
 use candor_ledger::escape::escaped;
 use candor_ledger::rules::roles::{NOW, Roles};
-use candor_records::settings::People;
-use candor_records::zone::Zone;
+use candor_records::judge::settings::People;
+use candor_records::value::zone::Zone;
 
 use super::error::PageError;
 use super::form::{FormState, InvalidInput, RejectedForm};

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use candor_records::names;
-use candor_records::review::ReviewAction;
+use candor_records::case::review::ReviewAction;
+use candor_records::record::names;
 use datafusion::arrow::array::RecordBatch;
 
 use super::frame::{Frame, url};

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, ensure};
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
-use candor_records::zone::Zone;
+use candor_records::value::zone::Zone;
 use candor_runtime::now;
 
 use crate::monitoring::Selection;

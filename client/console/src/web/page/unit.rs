@@ -2,7 +2,7 @@
 
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
-use candor_records::names;
+use candor_records::record::names;
 
 use super::frame::Frame;
 pub(in crate::web) use crate::counts::{format_thousands, pluralize};

@@ -11,7 +11,7 @@ use candor_client::internal::ClientExt as _;
 use candor_client::{Caller, Client};
 use candor_ledger::internal::name_problem;
 use candor_ledger::rules::roles::{NOW, Role, RoleChange, SIGN_IN_PREFIX};
-use candor_records::settings::{People, Person, Section};
+use candor_records::judge::settings::{People, Person, Section};
 use candor_storage::file::AtomicWrite;
 
 use super::invitation::{self, Invitation};

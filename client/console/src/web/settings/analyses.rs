@@ -6,18 +6,17 @@ use anyhow::{Context as _, ensure};
 use axum::extract::State;
 use axum::response::Redirect;
 use candor_client::internal::ClientExt as _;
-use candor_records::settings::Section;
+use candor_records::judge::settings::Section;
 
 use crate::findings::record_failed_tests;
 use crate::monitoring::saved::{SavedAnalyses, SavedAnalysis};
 use crate::settings::Change;
-use crate::web::Action;
-use crate::web::Shared;
 use crate::web::access::submission::{Outcome, Submission};
 use crate::web::page::error::PageError;
 use crate::web::page::form::{Fields, InField as _};
 use crate::web::page::frame::url;
 use crate::web::page::status::Status;
+use crate::web::{Action, Shared};
 
 /// Saves or removes an analysis.
 pub(in crate::web) async fn change(

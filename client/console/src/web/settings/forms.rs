@@ -7,18 +7,17 @@ use axum::extract::{Path, State};
 use axum::response::Redirect;
 use candor_client::Client;
 use candor_client::internal::ClientExt as _;
-use candor_records::settings::{
+use candor_records::judge::settings::{
     Alerts, AlwaysLimited, Duties, Exemption, Group, MessageFormat, Organisation, SectionValue,
     Settings, SignIn, Webhook, parse,
 };
 
 use crate::settings::{Change, from_files};
-use crate::web::Action;
 use crate::web::access::administrator::save;
 use crate::web::access::submission::{Outcome, Submission};
 use crate::web::page::error::PageError;
 use crate::web::page::form::Fields;
-use crate::web::{Console, Shared};
+use crate::web::{Action, Console, Shared};
 
 /// A posted form, with the settings that it applies to.
 struct Edit<'a> {

@@ -3,12 +3,12 @@
 use askama::Template;
 use axum::extract::{Query, State};
 use candor_ledger::rules::roles::Role;
-use candor_records::findings::Kind;
-use candor_records::settings::{
+use candor_records::judge::findings::Kind;
+use candor_records::judge::settings::{
     Alerts, Approvers, Duties, Group, MessageFormat, Organisation, Retention, RetentionRule,
     Schedule, Section, SectionValue, Settings, SignIn, Version, Webhook, parse,
 };
-use candor_records::zone::Zone;
+use candor_records::value::zone::Zone;
 
 pub(super) mod analyses;
 pub(super) mod forms;

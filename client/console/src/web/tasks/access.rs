@@ -10,9 +10,9 @@ use candor_client::internal::{ClientExt as _, PersonScope, is_person_held, perso
 use candor_client::{ChangeOptions, Client, Gap, NewRecord, Search};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::time::Micros;
-use candor_records::inventory::Inventory;
-use candor_records::schema::{Field, RecordFields, RecordKind, Text, field};
-use candor_records::view::Record;
+use candor_records::case::inventory::Inventory;
+use candor_records::record::schema::{Field, RecordFields, RecordKind, Text, field};
+use candor_records::record::view::Record;
 use candor_runtime::now;
 use tokio::task::block_in_place;
 
@@ -26,8 +26,6 @@ use crate::replica::Snapshot;
 use crate::replica::expired_cases::ExpiredCases;
 use crate::sql::Tables;
 use crate::sql::persons::pseudonyms;
-use crate::web::Action;
-use crate::web::Shared;
 use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
 use crate::web::cases::first_words;
@@ -37,6 +35,7 @@ use crate::web::page::frame::Frame;
 use crate::web::page::status::Status;
 use crate::web::page::unit::{display_name, format_time};
 use crate::web::page::view::View;
+use crate::web::{Action, Shared};
 
 /// The reason code of a record of kind `access` that answers a request.
 const REASON: &str = "access-request";

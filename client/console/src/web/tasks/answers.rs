@@ -16,7 +16,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::{is_export, name_problem};
-use candor_records::file::spreadsheet;
+use candor_records::import::file::spreadsheet;
 use candor_records::transcript::{Content, role};
 use candor_runtime::now;
 use futures::future::try_join_all;

@@ -3,7 +3,7 @@
 use candor_client::internal::ClientExt as _;
 use candor_client::{CandidateReview, Client, ErasureTarget};
 use candor_ledger::ids::Seq;
-use candor_records::findings::Action;
+use candor_records::judge::findings::Action;
 
 use crate::findings::early_erasure_facts;
 use crate::findings::steps::{self, StepDraft};

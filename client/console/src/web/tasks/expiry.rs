@@ -8,9 +8,9 @@ use axum::response::Redirect;
 use candor_client::Client;
 use candor_client::internal::ClientExt as _;
 use candor_ledger::internal::expiry::{CACHED, Obstacle, REQUESTS, UNJUDGED};
-use candor_records::mandate::Rating;
-use candor_records::names;
-use candor_records::settings::Section;
+use candor_records::judge::mandate::Rating;
+use candor_records::judge::settings::Section;
+use candor_records::record::names;
 use tokio::task::block_in_place;
 
 use super::runs::let_schedule_expire;

@@ -7,9 +7,9 @@ use askama::Template;
 use axum::extract::State;
 use candor_ledger::entry::{Model, Subject};
 use candor_ledger::time::Micros;
-use candor_records::mandate::{Question, Rating};
-use candor_records::names;
-use candor_records::schema::RecordKind;
+use candor_records::judge::mandate::{Question, Rating};
+use candor_records::record::names;
+use candor_records::record::schema::RecordKind;
 use candor_runtime::now;
 use tokio::task::block_in_place;
 

@@ -7,28 +7,25 @@ use axum::extract::{Query, State};
 use axum::response::Redirect;
 use candor_client::internal::ClientExt as _;
 use candor_client::{CaseMember, Client, ErrorCode};
-use candor_records::settings::Section;
+use candor_records::judge::settings::Section;
 
 use super::cached::Dated;
 use super::expiry::ExpirySection;
 use super::runs::RunRow;
-use super::unfinished;
-use super::{escape_text, format_thousands, pluralize};
+use super::{escape_text, format_thousands, pluralize, unfinished};
 use crate::reports::table::Table;
 use crate::retention::Rules;
 use crate::retention::forecast::Forecast;
 use crate::retention::schedule::{self, Schedule};
-use crate::web::Action;
 use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
 use crate::web::page::error::{PageError, PageResult, render};
 use crate::web::page::form::{Fields, InField as _, invalid};
-use crate::web::page::frame::Frame;
-use crate::web::page::frame::url;
+use crate::web::page::frame::{Frame, url};
 use crate::web::page::status::Status;
 use crate::web::page::unit::{format_time, sentence};
-use crate::web::{Console, Shared};
-use candor_records::names::display_subject;
+use crate::web::{Action, Console, Shared};
+use candor_records::record::names::display_subject;
 
 #[derive(Template)]
 #[template(path = "tasks/retention.html")]

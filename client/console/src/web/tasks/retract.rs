@@ -7,19 +7,18 @@ use axum::response::Redirect;
 use candor_client::{Error, RetractionTarget};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
-use candor_records::schema::field;
-use candor_records::view::Record;
+use candor_records::record::schema::field;
+use candor_records::record::view::Record;
 use serde::Deserialize;
 
 use super::escape_text;
-use crate::web::Action;
-use crate::web::Shared;
 use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
 use crate::web::page::error::{PageError, PageResult, render};
 use crate::web::page::frame::url;
 use crate::web::page::status::Status;
 use crate::web::page::unit::{format_time, pluralize};
+use crate::web::{Action, Shared};
 
 const LISTED_MAX: usize = 50;
 

@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use candor_client::Client;
 use candor_ledger::escape::escaped;
-use candor_records::settings::{
+use candor_records::judge::settings::{
     RETENTION_DAYS_MAX as DAYS_MAX, Retention, RetentionRule, Section, SectionValue as _, Settings,
 };
 
@@ -18,14 +18,13 @@ use super::retention::Plan;
 use crate::retention::minimums::Minimums;
 use crate::retention::{PRESETS, Rule, Rules, schedule};
 use crate::settings::Change;
-use crate::web::Action;
 use crate::web::access::administrator;
 use crate::web::access::session::User;
 use crate::web::access::submission::{HiddenFields, Outcome, Submission};
 use crate::web::page::error::{PageError, PageResult, render};
 use crate::web::page::form::{Fields, InField as _, InvalidInput};
 use crate::web::page::frame::Frame;
-use crate::web::{Console, Shared};
+use crate::web::{Action, Console, Shared};
 
 const RULES_MAX: usize = 50;
 

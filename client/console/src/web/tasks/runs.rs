@@ -11,7 +11,7 @@ use candor_client::Client;
 use candor_client::internal::ClientExt as _;
 use candor_ledger::internal::expiry::Obstacle;
 use candor_ledger::rules::roles::{Role, RoleChange};
-use candor_records::settings::{self, Retention, Section};
+use candor_records::judge::settings::{self, Retention, Section};
 use candor_runtime::now;
 use parking_lot::Mutex;
 use serde_json::json;

@@ -8,7 +8,7 @@ use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::erasure_request;
 use candor_ledger::time::Micros;
-use candor_records::names;
+use candor_records::record::names;
 
 use crate::web::page::frame::{Frame, url};
 use crate::web::page::row::InboxRow;

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use candor_records::mandate::Rating;
+use candor_records::judge::mandate::Rating;
 use serde_json::{Value, json};
 
 use super::browser::Browser;

@@ -4,7 +4,7 @@
 //! only single words of them become permanent.
 
 use candor_ledger::time::Micros;
-use candor_records::schema::RecordKind;
+use candor_records::record::schema::RecordKind;
 
 use super::attributes::{Attributes, is_word};
 use super::draft::{Draft, PROMPT};

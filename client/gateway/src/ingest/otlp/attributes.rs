@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use candor_ledger::canonical::INT_MAX;
-use candor_records::persons;
+use candor_records::record::persons;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use serde_json::{Map, Value};

@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 
 use candor_ledger::time::Micros;
-use candor_records::schema::{RecordKind, Status, field};
+use candor_records::record::schema::{RecordKind, Status, field};
 use opentelemetry_proto::tonic::trace::v1::Span;
 use serde_json::{Map, Value};
 

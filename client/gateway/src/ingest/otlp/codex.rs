@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use candor_records::schema::{RecordKind, Status, ToolPermission, field};
+use candor_records::record::schema::{RecordKind, Status, ToolPermission, field};
 use serde_json::Value;
 
 use super::agent_log::Event;

@@ -1,9 +1,9 @@
 //! A record while it is being built from a span or a log record.
 
 use candor_ledger::time::Micros;
-use candor_records::action::Marks;
-use candor_records::persons;
-use candor_records::schema::{CaptureMethod, Field, FieldType, RecordKind, field};
+use candor_records::record::action::Marks;
+use candor_records::record::persons;
+use candor_records::record::schema::{CaptureMethod, Field, FieldType, RecordKind, field};
 use serde_json::{Map, Value};
 
 use crate::copies::marks;

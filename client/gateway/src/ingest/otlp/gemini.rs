@@ -1,6 +1,6 @@
 //! Converts the log events of Gemini CLI.
 
-use candor_records::schema::{RecordKind, Status, ToolPermission, field};
+use candor_records::record::schema::{RecordKind, Status, ToolPermission, field};
 use serde_json::Value;
 
 use super::agent_log::Event;

@@ -1,6 +1,6 @@
 //! Reads a model call from the attributes of a span or an event.
 
-use candor_records::schema::{RecordKind, Status};
+use candor_records::record::schema::{RecordKind, Status};
 use serde_json::{Map, Value};
 
 use super::attributes::{Attributes, is_word};

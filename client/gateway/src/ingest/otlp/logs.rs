@@ -1,7 +1,7 @@
 //! Converts log records: the events of coding agents, and model calls that have no span.
 
 use candor_ledger::time::Micros;
-use candor_records::schema::Status;
+use candor_records::record::schema::Status;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::logs::v1::LogRecord;
 use serde_json::Value;

@@ -4,8 +4,8 @@
 use std::collections::HashMap;
 
 use candor_ledger::time::Micros;
-use candor_records::persons;
-use candor_records::schema::{RecordKind, Status, field};
+use candor_records::record::persons;
+use candor_records::record::schema::{RecordKind, Status, field};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::trace::v1::{Span, status::StatusCode};
 

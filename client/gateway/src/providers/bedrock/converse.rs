@@ -1,7 +1,7 @@
 //! The format of Converse, which Amazon's own models also use with `InvokeModel`.
 
-use candor_records::wire::deltas::{Format, ItemEvent};
-use candor_records::wire::message::ToolPart;
+use candor_records::transcript::wire::deltas::{Format, ItemEvent};
+use candor_records::transcript::wire::message::ToolPart;
 use serde_json::Value;
 
 use crate::price::TokenUsage;

@@ -5,7 +5,7 @@
 mod converse;
 
 use axum::http::{HeaderMap, StatusCode};
-use candor_records::wire::frames::{self, EventMessage};
+use candor_records::transcript::wire::frames::{self, EventMessage};
 use serde_json::{Value, json};
 
 use super::anthropic::Anthropic;

@@ -1,7 +1,7 @@
 //! Chat completions and text completions, and the requests for embeddings.
 
-use candor_records::wire::events::continues_call;
-use candor_records::wire::message::{Call, listed_calls};
+use candor_records::transcript::wire::events::continues_call;
+use candor_records::transcript::wire::message::{Call, listed_calls};
 use serde_json::Value;
 
 use super::read_common;

@@ -1,8 +1,8 @@
 //! The Responses API.
 
-use candor_records::schema::Status;
-use candor_records::wire::deltas::{Format, ItemEvent};
-use candor_records::wire::message::{Call, Reply};
+use candor_records::record::schema::Status;
+use candor_records::transcript::wire::deltas::{Format, ItemEvent};
+use candor_records::transcript::wire::message::{Call, Reply};
 use serde_json::Value;
 
 use super::read_common;

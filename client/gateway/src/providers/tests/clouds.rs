@@ -1,6 +1,6 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use candor_records::wire::frames::encode;
+use candor_records::transcript::wire::frames::encode;
 
 use super::*;
 use crate::providers::{CONTENT_FILTER, Ending};

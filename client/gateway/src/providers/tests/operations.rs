@@ -1,4 +1,4 @@
-use candor_records::schema::Status;
+use candor_records::record::schema::Status;
 
 use super::*;
 use crate::providers::{CONTENT_FILTER, Ending};

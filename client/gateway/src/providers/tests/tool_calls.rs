@@ -1,5 +1,5 @@
 use candor_ledger::digest::{TaggedDigest, sha3_256};
-use candor_records::schema::Status;
+use candor_records::record::schema::Status;
 
 use super::*;
 use crate::providers::ToolResult;

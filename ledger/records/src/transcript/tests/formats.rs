@@ -1,5 +1,5 @@
 use super::*;
-use crate::wire::frames;
+use crate::transcript::wire::frames;
 
 fn stream(media_type: &str, events: &Value) -> Stored {
     let join = |encode: fn(&Value) -> Vec<u8>| {

@@ -58,7 +58,7 @@ impl TestCase {
         let record = RecordAdd {
             kind: kind.to_owned(),
             schema: String::new(),
-            record: crate::json::to_canonical(fields.as_object().unwrap()),
+            record: crate::value::json::to_canonical(fields.as_object().unwrap()),
             content: contents
                 .iter()
                 .map(|(role, _)| ((*role).to_owned(), content.clone()))

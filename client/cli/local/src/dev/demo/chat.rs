@@ -9,7 +9,7 @@ use candor_client::{Client, Recorded, Search};
 use candor_gateway::Settings;
 use candor_ledger::entry::{Body, Subject};
 use candor_mock_upstream::MockResponse;
-use candor_records::schema::RecordKind;
+use candor_records::record::schema::RecordKind;
 use reqwest::Url;
 use reqwest::header::CONTENT_TYPE;
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 
 use anyhow::Context as _;
 use candor_ledger::ids::Seq;
-use candor_records::schema::field;
+use candor_records::record::schema::field;
 
 use super::cache::DemoSubject;
 use super::context::Demo;

@@ -6,8 +6,8 @@ use candor_client::{
 };
 use candor_ledger::entry::{Model, Subject};
 use candor_ledger::ids::Seq;
-use candor_records::mandate::{Answer, Question};
-use candor_records::schema::{ModelEvent, RecordFields, RecordKind, field};
+use candor_records::judge::mandate::{Answer, Question};
+use candor_records::record::schema::{ModelEvent, RecordFields, RecordKind, field};
 use serde_json::json;
 
 use super::chat::Chat;

@@ -10,7 +10,7 @@ use candor_client::{
 };
 use candor_ledger::canonical::Value;
 use candor_ledger::rules::roles::{Role, RoleChange};
-use candor_records::json::to_canonical;
+use candor_records::value::json::to_canonical;
 use candor_sample::{Actor, Day, SampleRecord};
 use candor_services::secrets::read_secret;
 

@@ -5,8 +5,8 @@ use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::expiry::Stub;
 use candor_node::api::principal::Right;
-use candor_records::json::to_canonical;
-use candor_records::settings::Section;
+use candor_records::judge::settings::Section;
+use candor_records::value::json::to_canonical;
 
 use super::*;
 use crate::backup::{spawn, wait_for};

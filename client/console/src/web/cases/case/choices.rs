@@ -1,7 +1,7 @@
 //! The buttons of the review form. Each says what it does to the case as it stands.
 
 use candor_ledger::escape::escaped;
-use candor_records::review::{Review, ReviewAction};
+use candor_records::case::review::{Review, ReviewAction};
 
 use super::consequence::CaseJudge;
 

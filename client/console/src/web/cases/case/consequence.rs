@@ -12,11 +12,11 @@ use candor_ledger::ids::Seq;
 use candor_ledger::internal::ObjectExt as _;
 use candor_ledger::time::Micros;
 use candor_records::case::Case;
-use candor_records::findings::violations;
-use candor_records::mandate::{Approvals, Finding, Judgement, Rating, judge};
-use candor_records::review::ReviewAction;
-use candor_records::schema::{RecordKind, field};
-use candor_records::view::Record;
+use candor_records::case::review::ReviewAction;
+use candor_records::judge::findings::violations;
+use candor_records::judge::mandate::{Approvals, Finding, Judgement, Rating, judge};
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
 use candor_runtime::now;
 
 use crate::governance::Judge;

@@ -15,8 +15,8 @@ use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::expiry;
 use candor_ledger::rules::{roles, settings};
+use candor_records::record::view::Record;
 use candor_records::transcript::Transcript;
-use candor_records::view::Record;
 use serde::Deserialize;
 
 mod choices;
@@ -181,7 +181,7 @@ async fn wider_hold(client: &Client, trail: &AuditTrail) -> anyhow::Result<Optio
         return Ok(None);
     };
     let case = client.entry(origin).await?.entry.subject;
-    Ok(Some(candor_records::names::display_subject(&case)))
+    Ok(Some(candor_records::record::names::display_subject(&case)))
 }
 
 /// Returns whether any content is not erased.
@@ -266,7 +266,7 @@ pub(in crate::web) async fn download_page(
 
     // A download has no other place for a warning.
     if params.credentials.is_none()
-        && let Some(warning) = candor_records::credentials::warning_for_evidence(&evidence)
+        && let Some(warning) = candor_records::record::credentials::warning_for_evidence(&evidence)
     {
         let problem = format!(
             "Nothing was downloaded, because {warning}. Then add `&credentials=yes` to this address."

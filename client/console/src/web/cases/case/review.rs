@@ -8,19 +8,18 @@ use candor_client::{ChangeOptions, NewRecord};
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
-use candor_records::mandate::Rating;
-use candor_records::review::ReviewAction;
-use candor_records::schema::{RecordFields, RecordKind, field};
+use candor_records::case::review::ReviewAction;
+use candor_records::judge::mandate::Rating;
+use candor_records::record::schema::{RecordFields, RecordKind, field};
 
 use super::choices::{Button, Choice, Standing};
 use super::consequence::{CaseJudge, Consequence};
-use crate::web::Action;
-use crate::web::Shared;
 use crate::web::access::submission::{Outcome, Submission};
 use crate::web::page::error::PageError;
 use crate::web::page::form::{Fields, invalid};
 use crate::web::page::frame::{Frame, url};
 use crate::web::page::status::Status;
+use crate::web::{Action, Shared};
 
 /// The checkbox with which a user insists on a review that is a violation.
 const DESPITE_VIOLATION: &str = "despite-violation";

@@ -8,9 +8,11 @@ use candor_client::Story;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::case::Case;
-use candor_records::mandate::{Approvals, Finding, Judgement, Question, Rating, Requirement};
-use candor_records::schema::{Field, Json, RecordKind, Status, field};
-use candor_records::view::{Record, value_text};
+use candor_records::judge::mandate::{
+    Approvals, Finding, Judgement, Question, Rating, Requirement,
+};
+use candor_records::record::schema::{Field, Json, RecordKind, Status, field};
+use candor_records::record::view::{Record, value_text};
 
 use super::timeline::Timeline;
 use crate::web::page::frame::url;

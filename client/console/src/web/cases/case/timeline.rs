@@ -6,9 +6,9 @@ use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
-use candor_records::schema::{RecordKind, field};
-use candor_records::timeline;
-use candor_records::view::Record;
+use candor_records::judge::timeline;
+use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
 
 use super::trails::omitted_reads;
 use crate::internal_records::is_internal;

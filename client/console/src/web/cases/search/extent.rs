@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use candor_client::internal::find::IdQuery;
-use candor_records::names;
+use candor_records::record::names;
 
 use crate::replica::Snapshot;
 use crate::replica::filter::{Filter, KeyColumn};

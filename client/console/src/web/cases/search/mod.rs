@@ -10,7 +10,7 @@ use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::time::Micros;
-use candor_records::schema::field;
+use candor_records::record::schema::field;
 use serde::Deserialize;
 
 mod extent;

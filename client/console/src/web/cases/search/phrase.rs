@@ -18,9 +18,9 @@ use candor_client::internal::find::{Hit, PhraseReport, PhraseSearch, RecordFilte
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
-use candor_records::names;
-use candor_records::phrase::{Excerpt, Phrase};
+use candor_records::record::names;
 use candor_records::transcript::role;
+use candor_records::value::phrase::{Excerpt, Phrase};
 use indicatif::HumanDuration;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};

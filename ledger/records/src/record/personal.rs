@@ -1,0 +1,199 @@
+//! Recognises personal data by a field's name or value.
+//!
+//! This is a safety net for fields that a caller names explicitly. A false match costs little: the
+//! field is stored as erasable content.
+
+use serde_json::Value;
+
+use crate::record::fields::{PEOPLE, snake_case};
+use crate::value::number::is_digits;
+
+/// Words that make any name personal.
+const WORDS: [&str; 54] = [
+    "address",
+    "adresse",
+    "anschrift",
+    "bic",
+    "birth",
+    "birthdate",
+    "birthday",
+    "birthplace",
+    "bsn",
+    "citizenship",
+    "cpf",
+    "diagnosis",
+    "disability",
+    "dob",
+    "email",
+    "emails",
+    "ethnic",
+    "ethnicity",
+    "firstname",
+    "forename",
+    "fullname",
+    "geburtsdatum",
+    "gender",
+    "geschlecht",
+    "iban",
+    "ip",
+    "lastname",
+    "latitude",
+    "longitude",
+    "mail",
+    "marital",
+    "mobile",
+    "nachname",
+    "nationality",
+    "nino",
+    "passport",
+    "phone",
+    "plz",
+    "postal",
+    "postcode",
+    "pregnant",
+    "prénom",
+    "race",
+    "religion",
+    "sex",
+    "sexual",
+    "ssn",
+    "street",
+    "surname",
+    "telefon",
+    "telephone",
+    "username",
+    "vorname",
+    "zipcode",
+];
+
+/// Names that are personal only by themselves: `cache_age` and `tool_name` are not.
+const NAMES: [&str; 9] = [
+    "age",
+    "age_band",
+    "age_group",
+    "born",
+    "name",
+    "nom",
+    "tel",
+    "zip",
+    "zip_code",
+];
+
+/// Words that are personal only before one of [`IDENTIFIERS`].
+const QUALIFIERS: [&str; 15] = [
+    "account",
+    "card",
+    "client",
+    "display",
+    "family",
+    "first",
+    "full",
+    "given",
+    "insurance",
+    "last",
+    "maiden",
+    "middle",
+    "national",
+    "security",
+    "tax",
+];
+
+const IDENTIFIERS: [&str; 7] = ["age", "id", "name", "no", "nr", "num", "number"];
+
+/// Whether a field's name, such as `dateOfBirth`, denotes personal data.
+pub(crate) fn is_personal_name(name: &str) -> bool {
+    let name = snake_case(name);
+    let words: Vec<&str> = name
+        .split('_')
+        .map(|word| word.trim_end_matches(|char: char| char.is_ascii_digit()))
+        .collect();
+
+    let is_identifier = |pair: &[&str]| match pair {
+        [first, second] => {
+            (PEOPLE.contains(first) || QUALIFIERS.contains(first)) && IDENTIFIERS.contains(second)
+        }
+        _ => false,
+    };
+
+    NAMES.contains(&name.as_str())
+        || PEOPLE.contains(&name.as_str())
+        || words.iter().any(|word| WORDS.contains(word))
+        || words.windows(2).any(is_identifier)
+}
+
+/// Whether a text contains an e-mail address, an IBAN, a US social security number or an
+/// international phone number. No id or label looks like one of these by chance.
+pub fn is_personal_text(text: &str) -> bool {
+    let compact = || text.replace([' ', '-', '(', ')'], "");
+    let is_phone = text.starts_with('+') && {
+        let digits = compact().replace('+', "");
+        is_digits(&digits) && (8..=15).contains(&digits.len())
+    };
+
+    let mut words = text.split(|char: char| char.is_whitespace() || ",;:<>()=/".contains(char));
+    is_phone
+        || is_iban(&compact())
+        || words.any(|word| is_email(word) || is_ssn(word) || is_iban(word))
+}
+
+/// Whether a value of a field that no schema describes is personal. This also matches card numbers
+/// and IP addresses, which an id or a version can resemble.
+pub(crate) fn is_personal_value(value: &Value) -> bool {
+    match value {
+        Value::String(text) => {
+            is_personal_text(text) || is_card(text) || text.parse::<std::net::IpAddr>().is_ok()
+        }
+        Value::Number(number) => is_card(&number.to_string()),
+        Value::Array(items) => items.iter().any(is_personal_value),
+        Value::Object(members) => members.iter().any(|(name, value)| {
+            is_personal_name(name) || is_personal_text(name) || is_personal_value(value)
+        }),
+        Value::Null | Value::Bool(_) => false,
+    }
+}
+
+fn is_email(word: &str) -> bool {
+    let domain = word.split_once('@').filter(|(user, _)| !user.is_empty());
+    let top_level = domain.and_then(|(_, domain)| domain.trim_end_matches('.').rsplit_once('.'));
+    top_level.is_some_and(|(_, top_level)| {
+        top_level.len() >= 2 && top_level.chars().all(char::is_alphabetic)
+    })
+}
+
+fn is_ssn(word: &str) -> bool {
+    word.split('-').all(is_digits) && word.split('-').map(str::len).eq([3, 2, 4])
+}
+
+/// Checks the shape and the ISO 7064 checksum.
+fn is_iban(word: &str) -> bool {
+    let Some((head, account)) = word.split_at_checked(4) else {
+        return false;
+    };
+
+    let is_shaped = matches!(
+        head.as_bytes(),
+        [b'A'..=b'Z', b'A'..=b'Z', b'0'..=b'9', b'0'..=b'9']
+    ) && (11..=30).contains(&account.len());
+
+    // A letter counts as a number from 10 to 35, and so as two decimal digits.
+    let step = |remainder: u32, char: char| {
+        let digit = char.to_digit(36)?;
+        Some((remainder * if digit < 10 { 10 } else { 100 } + digit) % 97)
+    };
+    is_shaped && account.chars().chain(head.chars()).try_fold(0, step) == Some(1)
+}
+
+/// Checks the length, the issuer's first digit and the Luhn checksum.
+fn is_card(text: &str) -> bool {
+    let digits = text.replace([' ', '-'], "");
+    // Every second digit from the right is doubled, and the digits of the product are added.
+    let weigh = |(position, digit): (usize, u8)| match (u32::from(digit - b'0'), position % 2) {
+        (digit, 0) => digit,
+        (digit, _) => digit * 2 % 10 + digit / 5,
+    };
+
+    is_digits(&digits)
+        && matches!(digits.len(), 15 | 16)
+        && digits.starts_with(['3', '4', '5', '6'])
+        && digits.bytes().rev().enumerate().map(weigh).sum::<u32>() % 10 == 0
+}

@@ -1,0 +1,182 @@
+//! Warnings about records that are valid, but probably not what their author meant.
+
+use candor_ledger::entry::Subject;
+use candor_ledger::escape::escaped;
+
+use crate::record::fields::{self, FieldType, NAMES, fold_name};
+use crate::record::personal::{is_personal_name, is_personal_text};
+use crate::schemas::schema_of;
+
+/// The words by which a warning or a mapper's note says that a time had no offset.
+pub const NO_ZONE: &str = "has no time zone and is read as UTC";
+
+/// Ordinary names that happen to be one letter from a schema's field.
+const ORDINARY: [&str; 24] = [
+    "approved", "content", "core", "cores", "disk", "host", "lost", "mode", "modal", "parentid",
+    "patentid", "persona", "persons", "pool", "post", "provided", "review", "reviews", "rule",
+    "scope", "steps", "stop", "store", "token",
+];
+
+/// A warning of the intake. Unstable.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Warning {
+    /// The message. It contains no value, because it ends up in logs.
+    pub text: String,
+    /// The field, if the warning is that it becomes permanent.
+    pub permanent_field: Option<String>,
+}
+
+impl Warning {
+    pub(crate) fn new(text: impl Into<String>) -> Self {
+        Self {
+            text: text.into(),
+            permanent_field: None,
+        }
+    }
+
+    pub(crate) fn about_permanent(field: &str, text: impl Into<String>) -> Self {
+        Self {
+            text: text.into(),
+            permanent_field: Some(field.to_owned()),
+        }
+    }
+}
+
+/// Warns of a decision ID that identifies a person. The text does not repeat the ID, because
+/// warnings end up in logs.
+pub fn about_subject(subject: &Subject) -> Option<String> {
+    matches!(subject, Subject::Decision(id) if is_personal_text(id)).then(|| {
+        "the decision ID looks like an e-mail address or other personal data. An ID stays in the \
+         ledger permanently, in plain text, and no erasure removes it: use a case number, and name \
+         the person in the field `person`"
+            .to_owned()
+    })
+}
+
+/// Warns of each name that is one typo from a field that the record does not have.
+pub fn about_fields(kind: &str, schema: &str, names: &[&str]) -> Vec<String> {
+    if schema != schema_of(kind) {
+        return Vec::new();
+    }
+
+    let is_given = |field: &str| {
+        names
+            .iter()
+            .filter_map(|name| fields::lookup(name))
+            .any(|found| found.field == field && !found.is_loose)
+    };
+    let warning = |name: &&str| {
+        let field = intended_field(kind, name).filter(|field| !is_given(field))?;
+        Some(format!(
+            "`{}` is not a field of the schema, so searches and reports ignore it: did you mean \
+             `{field}`?",
+            escaped(name)
+        ))
+    };
+    names.iter().filter_map(warning).collect()
+}
+
+/// Warns of a field of the schema whose value cannot go into the entry.
+pub(crate) fn about_erasable(name: &str, field_type: &FieldType) -> String {
+    let expected = match field_type {
+        FieldType::Choice(words) => &format!("one of: {}", words.join(", ")),
+        FieldType::Count => "a whole number from 0",
+        FieldType::Decimal => "a number",
+        FieldType::Digest => "a digest in hex",
+        FieldType::Flag => "`true` or `false`",
+        FieldType::Label | FieldType::Name => "at most six words, without personal data",
+        FieldType::List(_) => {
+            "a list without prose or personal data, and without spaces in its ids"
+        }
+        FieldType::Person => "a string, an integer or a list of them",
+        FieldType::Plain => "a number or a short id, without prose or personal data",
+        FieldType::Share => "a number from 0 to 1",
+        FieldType::Time => "an unambiguous time, such as 2026-05-14T10:00:00+02:00",
+        FieldType::Tokens => "an object of token counts",
+    };
+    format!(
+        "`{}` is stored as erasable content, so searches and reports ignore it: expected {expected}",
+        escaped(name)
+    )
+}
+
+/// Returns the field whose name or alias is one typo from `name`, unless `name` means something
+/// itself. Case and punctuation do not count.
+pub(crate) fn intended_field(kind: &str, name: &str) -> Option<&'static str> {
+    let folded = fold_name(name);
+    // Only a decision has this field. On a review, the reviewer's result would be lost.
+    if kind == "review" && folded == fold_name("human_decision") {
+        return Some("prediction");
+    }
+
+    let has_meaning = NAMES.contains_key(&folded)
+        || ORDINARY.contains(&folded.as_str())
+        || is_personal_name(name);
+    if has_meaning || !fields::is_known_kind(kind) {
+        return None;
+    }
+
+    let candidates = NAMES.iter().filter(|(known, found)| {
+        !found.is_loose
+            && fields::type_of(kind, found.field).is_some()
+            && is_one_typo_apart(&folded, known)
+    });
+    let best = candidates.min_by_key(|(_, found)| found.rank);
+    best.map(|(_, found)| found.field)
+}
+
+/// Whether one letter is added, missing or wrong, or two neighbours are swapped.
+fn is_one_typo_apart(typed: &str, known: &str) -> bool {
+    // Comparing the lengths first spares a long name the quadratic distance.
+    typed.chars().count().abs_diff(known.chars().count()) <= 1
+        && strsim::osa_distance(typed, known) == 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_sort_of_typo_is_found_and_ordinary_names_are_left_alone() {
+        for (name, field) in [
+            ("confidnce", "confidence"),
+            ("preddiction", "prediction"),
+            ("modle", "model"),
+            ("ocurred", "occurred"),
+            ("latensyMs", "latency_ms"),
+            ("custmer_id", "person"),
+        ] {
+            assert_eq!(intended_field("decision", name), Some(field), "{name}");
+        }
+
+        for name in [
+            "confidence",
+            "modelId",
+            "amount",
+            "mode",
+            "host",
+            "user_ip",
+            "persons",
+            "cnfidnce",
+            "",
+        ] {
+            assert_eq!(intended_field("decision", name), None, "{name}");
+        }
+        assert_eq!(intended_field("hold", "confidnce"), None);
+    }
+
+    #[test]
+    fn a_name_is_no_typo_beside_the_field_itself_or_under_another_schema() {
+        let count = |schema, names: &[&str]| about_fields("decision", schema, names).len();
+        assert_eq!(count("candor.decision/1", &["models"]), 1);
+        assert_eq!(count("candor.decision/1", &["models", "modelId"]), 0);
+        assert_eq!(count("example.decision/1", &["models"]), 0);
+    }
+
+    #[test]
+    fn an_id_with_an_address_is_reported_without_repeating_it() {
+        let warning = |id: &str| about_subject(&Subject::Decision(id.to_owned()));
+        assert!(warning("loans/ann@example.com").is_some_and(|text| !text.contains("ann@")));
+        assert_eq!(warning("ranker@2.1"), None);
+    }
+}
