@@ -132,7 +132,7 @@ impl PreparedRecords {
     }
 
     /// Makes the nodes refuse the records from this ledger time on, with `DEADLINE_PASSED`. A writer
-    /// that holds a lease passes its end. Nodes of 0.1.0 ignore it.
+    /// that holds a lease passes its end.
     pub fn set_not_after(&mut self, time: Micros) {
         self.not_after = Some(time);
     }

@@ -217,7 +217,7 @@ impl Source {
     /// for its metrics. Requires the `backup` right.
     ///
     /// # Errors
-    /// The last node's error if no node took the report. Nodes of 0.1.0 take none.
+    /// The last node's error if no node took the report.
     pub async fn report_backup(
         &self,
         created: Micros,

@@ -5,7 +5,7 @@
 pub const LEADER: &str = "candor-leader";
 
 /// Response header of `GetStatus`: the [`AlarmCode`](crate::AlarmCode) of each message in `trouble`,
-/// in the same order and separated by commas. Older nodes do not send it.
+/// in the same order and separated by commas.
 pub const ALARM_CODES: &str = "candor-alarm-codes";
 
 /// Response header of `GetStatus`: a ledger size, in decimal. The node has finished every removal of

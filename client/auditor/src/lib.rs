@@ -60,10 +60,10 @@ pub use watch::witness::parse_request as parse_witness_request;
 /// The "could not check" exit status, used when a file is unreadable or malformed.
 pub const COULD_NOT_CHECK: u8 = 3;
 
-/// Starts the body of a watcher's 503 if its policy rejects the ledger. Released anchors match it.
+/// Starts the body of a watcher's 503 if its policy rejects the ledger. Anchors match it.
 pub const WITNESS_REFUSED_PREFIX: &str = "refused: ";
 
-/// Starts the body of a watcher's 503 if it cannot read the ledger. Released anchors match it.
+/// Starts the body of a watcher's 503 if it cannot read the ledger. Anchors match it.
 pub const WITNESS_STUCK_PREFIX: &str = "stuck: ";
 
 /// Runs a check, prints its report, and returns the exit status that the help text lists.

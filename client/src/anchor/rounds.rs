@@ -93,7 +93,7 @@ impl Client {
         RoundState::Failed
     }
 
-    /// An older node, or a cluster without a leader, counts as having no anchor.
+    /// A cluster without a leader counts as having no anchor.
     #[compiled_once]
     pub(super) async fn request_round(&self, last: Seq, is_expected: bool) -> RoundState {
         let send = |channel: NodeChannel, _| {

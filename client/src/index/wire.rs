@@ -11,7 +11,7 @@ use candor_ledger::tree::NodeHash;
 /// The path of the method for names and groups.
 pub const PROVE: &str = "/candor.index.v1.IndexService/Prove";
 
-/// The path of the method for a report on a period. A service of 0.2.0 lacks it.
+/// The path of the method for a report on a period.
 pub const PROVE_PERIOD: &str = "/candor.index.v1.IndexService/ProvePeriod";
 
 /// The most leaves and hashes in the proof of a period. More would not fit into a report.
@@ -47,10 +47,10 @@ pub struct ProveRequest {
     /// Whether to prove the tenant's register too.
     #[prost(bool, tag = "7")]
     pub register: bool,
-    /// Events to list after `groups`. A service of 0.1.0 ignores this.
+    /// Events to list after `groups`.
     #[prost(message, optional, tag = "8")]
     pub events: Option<WireEvents>,
-    /// Whether the caller can use runs that leave out expired entries.
+    /// Always set. A service of the last release gives no run that leaves out expired entries without it.
     #[prost(bool, tag = "9")]
     pub knows_expiry: bool,
 }
@@ -237,7 +237,7 @@ pub struct ProveResponse {
     /// One proof for each run, in order.
     #[prost(message, repeated, tag = "2")]
     pub runs: Vec<WireRun>,
-    /// The proof of the register, over all runs. A service of 0.1.0 gives none.
+    /// The proof of the register, over all runs.
     #[prost(message, repeated, tag = "3")]
     pub register: Vec<WireRun>,
     /// The proof of the tenant's expiries, over all runs, if any of them leaves out entries.

@@ -22,7 +22,7 @@ pub struct NodeStatus {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Alarm {
-    /// The stable code. `None` if the node is too old to send one, or this SDK too old to know it.
+    /// The stable code. `None` if this SDK is too old to know it.
     pub code: Option<AlarmCode>,
     /// A description for people. Its wording can change between releases.
     pub message: String,

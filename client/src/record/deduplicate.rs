@@ -22,7 +22,7 @@ use crate::request::record::{NewRecord, Search};
 /// Maximum cached digests. Beyond this, the cache is cleared and the ledger is queried again.
 const KNOWN_MAX: usize = 100_000;
 
-/// Maximum searches at a time. Nodes of 0.1.0 get a call for each.
+/// Maximum searches at a time.
 pub(crate) const SEARCHES_MAX: usize = 256;
 
 /// The kinds of the records that the gateway makes of telemetry.

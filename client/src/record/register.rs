@@ -22,7 +22,7 @@ impl Client {
     }
 
     /// Fetches the tenant's register, which is empty until its first use. Returns `None` if the
-    /// ledger or the node is too old to have one. As with a search, the client verifies each entry,
+    /// ledger's rules are too old for one. As with a search, the client verifies each entry,
     /// but not that the node omitted none.
     ///
     /// # Errors

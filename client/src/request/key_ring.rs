@@ -33,7 +33,7 @@ pub enum KeyError {
         .0.join("` and `")
     )]
     Missing(Vec<String>),
-    /// The ledger or its nodes are too old for a register.
+    /// The ledger's rules are too old for a register.
     #[error(
         "this ledger cannot register tenant keys: upgrade its nodes, and run `candor cluster upgrade`"
     )]

@@ -81,7 +81,7 @@ fn record_names(entry: &Entry, body: &RecordAdd) -> Vec<(Index, String)> {
     let ids = ID_FIELDS.into_iter().filter_map(field);
     names.extend(ids.map(|id| (Index::Trace, id_name(&id))));
 
-    // Not in `Index::Model`: released clients would reject these entries as results of a search
+    // Not in `Index::Model`: clients would reject these entries as results of a search
     // for a model.
     names.extend(field("observed_model").map(|name| (Index::Trace, observed_model_name(&name))));
 

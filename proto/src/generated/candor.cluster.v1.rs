@@ -131,7 +131,7 @@ pub struct GetStatusResponse {
     /// What this node stores on its disk and in the archive.
     #[prost(message, optional, tag = "33")]
     pub storage: ::core::option::Option<StorageStatus>,
-    /// Measurements for `candor doctor`; absent from nodes of 0.1.0.
+    /// Measurements for `candor doctor`.
     #[prost(message, optional, tag = "34")]
     pub health: ::core::option::Option<NodeHealth>,
 }

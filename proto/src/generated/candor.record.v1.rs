@@ -1074,8 +1074,7 @@ pub mod search_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Searches for many names at once. Nodes up to version 0.1.0 respond with UNIMPLEMENTED: use
-    /// `RecordService.Find` with them.
+    /// Searches for many names at once.
     #[derive(Debug, Clone)]
     pub struct SearchServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1207,8 +1206,7 @@ pub mod search_service_server {
             tonic::Status,
         >;
     }
-    /// Searches for many names at once. Nodes up to version 0.1.0 respond with UNIMPLEMENTED: use
-    /// `RecordService.Find` with them.
+    /// Searches for many names at once.
     #[derive(Debug)]
     pub struct SearchServiceServer<T> {
         inner: Arc<T>,
@@ -1690,8 +1688,7 @@ pub mod read_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Finds and reads many records. Nodes up to version 0.3.0 respond with UNIMPLEMENTED: use
-    /// `RecordService.Find` and `RecordService.ReadContent` with them, which require the same rights.
+    /// Finds and reads many records.
     #[derive(Debug, Clone)]
     pub struct ReadServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1852,8 +1849,7 @@ pub mod read_service_server {
             tonic::Status,
         >;
     }
-    /// Finds and reads many records. Nodes up to version 0.3.0 respond with UNIMPLEMENTED: use
-    /// `RecordService.Find` and `RecordService.ReadContent` with them, which require the same rights.
+    /// Finds and reads many records.
     #[derive(Debug)]
     pub struct ReadServiceServer<T> {
         inner: Arc<T>,
@@ -2379,8 +2375,7 @@ pub mod gateway_service_client {
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// Lets a reader wait for the calls that gateways have answered, but still have in their journals.
-    /// Each node knows the gateways that poll it, in memory only. Nodes up to version 0.4.0 respond with
-    /// UNIMPLEMENTED.
+    /// Each node knows the gateways that poll it, in memory only.
     #[derive(Debug, Clone)]
     pub struct GatewayServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2550,8 +2545,7 @@ pub mod gateway_service_server {
         >;
     }
     /// Lets a reader wait for the calls that gateways have answered, but still have in their journals.
-    /// Each node knows the gateways that poll it, in memory only. Nodes up to version 0.4.0 respond with
-    /// UNIMPLEMENTED.
+    /// Each node knows the gateways that poll it, in memory only.
     #[derive(Debug)]
     pub struct GatewayServiceServer<T> {
         inner: Arc<T>,

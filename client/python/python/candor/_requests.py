@@ -238,7 +238,7 @@ def to_record_fields(record: Record) -> dict[Any, Any]:
         if not isinstance(fields.get("occurred", ""), str):
             fields["occurred"] = _to_time_field(fields["occurred"])
         if _is_naive(fields.get("timestamp")):
-            # Only a warning, because earlier releases stored this field as ordinary text.
+            # Only a warning, because the field may be the caller's own.
             warn(f"`timestamp`: {_NAIVE}")
     return fields
 

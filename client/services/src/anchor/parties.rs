@@ -30,7 +30,7 @@ use super::timestamps::TimestampsTask;
 
 const FILE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The pause after a poll that failed, as each does on an older node.
+/// The pause after a poll that failed.
 const POLL_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A program that closes its ledger waits for this, so it is short.

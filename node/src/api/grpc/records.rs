@@ -312,7 +312,7 @@ impl<E: Env> Api<E> {
     }
 
     /// Marks the error for an erased content. It shares its code with that for an absent content,
-    /// and released clients depend on that code.
+    /// and clients depend on that code.
     fn mark_if_erased(&self, error: ApiError, tenant: &str, digest: &[u8; 32]) -> ApiError {
         if error.field.as_deref() != Some("role") {
             return error;

@@ -43,7 +43,7 @@ type CheckResult = Result<(), InvalidField>;
 struct Validator<'a> {
     rules: u32,
     register: &'a Register,
-    /// Whether to refuse what released clients could write.
+    /// Whether the tenant is strict, so that unregistered keys and lax schemas are refused.
     is_strict: bool,
 }
 

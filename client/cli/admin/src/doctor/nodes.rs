@@ -175,7 +175,7 @@ impl Nodes {
 
         let newest: BTreeSet<_> = self.health().map(|health| health.rules_newest).collect();
         if versions.len() > 1 || newest.len() > 1 {
-            Check::Rules.warning(state, "finish the upgrade: docs/operate/upgrades.md")
+            Check::Rules.warning(state, "finish the upgrade: docs/operate/rules.md")
         } else if self.health().count() < self.0.len() {
             let message = format!("{state}; not every node says which rules it supports");
             Check::Rules.unknown(message, "start or upgrade those nodes")

@@ -160,7 +160,7 @@ impl Service for Node {
             .args(["ops", "node", "--exit-with-stdin", "--config"])
             .arg(&self.config);
         if !self.has_access_trail {
-            // Not in the configuration file, which earlier releases must be able to read.
+            // Not in the configuration file, which the last release reads in the test of upgrades.
             command.env("CANDOR_ACCESS_TRAIL", "false");
         }
         Ok(command)

@@ -67,7 +67,7 @@ pub(super) struct MappingFlags {
     /// Repeatable.
     #[arg(long, value_name = "FIELD=UNIT", value_parser = parse_pair)]
     unit: Vec<(String, String)>,
-    /// Text encoding, such as `windows-1252`. Default: UTF-8 or UTF-16.
+    /// Text encoding, such as `windows-1252`. Default: UTF-8, or what a byte-order mark says.
     #[arg(long, value_name = "NAME")]
     encoding: Option<String>,
     /// Worksheet to read, if the workbook has several.

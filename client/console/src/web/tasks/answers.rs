@@ -227,7 +227,7 @@ pub(super) async fn page(
     let output = hex::FromHex::from_hex(&answer.output)?;
 
     if params.format.is_some() {
-        // The address of earlier releases names no entry, and lists all outputs.
+        // Without an entry, the download lists all outputs.
         let only = params.entry.map(|_| output);
         let answers = Answers::read(client, fingerprint).await?;
         return Ok(download(answers, only, &answer));

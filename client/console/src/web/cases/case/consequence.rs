@@ -118,8 +118,8 @@ impl<'s> CaseJudge<'s> {
         mandate.allowed_results()
     }
 
-    /// Returns what a review with these fields would do if `actor` recorded it now. Nodes of 0.1.0
-    /// name no actor, and then nothing can be said.
+    /// Returns what a review with these fields would do if `actor` recorded it now. If no node has
+    /// named the actor, nothing can be said.
     pub(super) fn consequence(&self, actor: &str, fields: Object) -> Option<Consequence> {
         if actor.is_empty() {
             return None;
