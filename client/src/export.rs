@@ -18,13 +18,13 @@ use candor_records::record::view::Record;
 use crate::anchor::AnchorOptions;
 use crate::client::Client;
 use crate::error::Error;
-use crate::internal::cases_to_export;
 use crate::record::batch_read::{Access, Wanted};
 use crate::record::content::Purpose;
 use crate::record::packed::reader::{ContentReader, open_key};
 use crate::record::person::Gap;
 use crate::request::privacy::OpenError;
 use crate::response::trail::AuditTrail;
+use crate::scope::exported::cases_to_export;
 use crate::scope::policy::Verb;
 
 /// More stored bytes than this do not fit into a file, which has them in base64.

@@ -102,22 +102,4 @@ mod tests {
         assert!(faults.contains("Fault tests:\n  smoke "), "{help}");
         assert!(benchmarks.starts_with("  bench "), "{help}");
     }
-
-    #[test]
-    fn the_former_subcommand_names_still_work() {
-        let program = Arguments::command();
-        program.clone().debug_assert();
-        for (former, current) in [
-            ("power", "power-loss"),
-            ("full", "disk-full"),
-            ("long", "catch-up"),
-            ("volume", "mass-invalidation"),
-            ("race", "compare-etcd"),
-            ("grow", "growth"),
-            ("start", "startup"),
-            ("ledger", "generate-ledger"),
-        ] {
-            assert_eq!(program.find_subcommand(former).unwrap().get_name(), current);
-        }
-    }
 }

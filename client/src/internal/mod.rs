@@ -59,6 +59,8 @@ pub use crate::request::parsed::{GivenRecord, ParsedRecord};
 pub use crate::request::{confirm, forms};
 use crate::response::trail::AuditTrail;
 use crate::scope::candidate::Candidate;
+use crate::scope::exported::id_of;
+pub use crate::scope::exported::{ExportedCases, cases_to_export};
 use crate::scope::id::CaseSet;
 pub use crate::scope::links::calls::{is_remark, names_of as names_of_call};
 use crate::scope::notes::CandidateNotes;
@@ -81,16 +83,6 @@ pub mod owner {
     pub use crate::owner::*;
 }
 
-/// The cases of an export or a report.
-pub struct ExportedCases {
-    /// The ID's own case, if it has one.
-    pub first: AuditTrail,
-    /// The others.
-    pub further: Vec<AuditTrail>,
-    /// The related cases that it only names.
-    pub left_out: Vec<Gap>,
-}
-
 /// What belongs to a person, beyond the cases that name them.
 #[derive(Default)]
 pub struct PersonScope {
@@ -102,46 +94,6 @@ pub struct PersonScope {
     pub gaps: Vec<Gap>,
     /// The entries by which they have written or got a cached output.
     outputs: Vec<Entry>,
-}
-
-/// Returns the lifecycles that [`Verb::Evidence`] or [`Verb::Report`] covers.
-///
-/// # Errors
-/// [`Error::SeveralCases`] if that might disclose somebody else's records.
-#[compiled_once]
-pub async fn cases_to_export(
-    client: &Client,
-    verb: Verb,
-    subject: &Subject,
-) -> Result<ExportedCases, Error> {
-    let start = Start::id(client, verb, subject).await?;
-    let mut left_out = Vec::from_iter(start.set.gap());
-    let mut trails = Vec::new();
-    if !start.set.members().is_empty() {
-        let scope = Scope::of(client, start).await?;
-        left_out.extend(
-            scope
-                .named()
-                .into_iter()
-                .filter_map(|(_, case)| id_of(case))
-                .map(Gap::RelatedCase),
-        );
-        trails = scope
-            .cases()
-            .map(|member| Arc::clone(&member.trail))
-            .collect();
-    }
-
-    let mut trails = trails.into_iter().map(Arc::unwrap_or_clone);
-    let first = match trails.next() {
-        Some(first) => first,
-        None => client.auditlog(&subject.to_string()).await?,
-    };
-    Ok(ExportedCases {
-        first,
-        further: trails.collect(),
-        left_out,
-    })
 }
 
 /// Returns the cases of an ID that a verb covers, each once.
@@ -355,11 +307,4 @@ pub async fn report_backup(
 pub async fn is_person_held(client: &Client, person: &str) -> Result<bool, Error> {
     let names = client.coverage(person).await?.names();
     Ok(client.standing_hold(&names).await?.is_some())
-}
-
-fn id_of(case: &Subject) -> Option<String> {
-    match case {
-        Subject::Decision(id) => Some(id.clone()),
-        _ => None,
-    }
 }

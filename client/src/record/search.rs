@@ -384,7 +384,7 @@ impl Client {
 
     /// Fetches a cursor's next page, if it has one.
     async fn advance(&self, cursor: &mut SearchCursor, page: &NextPage) -> Result<(), Error> {
-        let (size, period) = (page.size, page.period.as_ref());
+        let period = page.period.as_ref();
         let inner = &*self.inner;
         let search = &cursor.search;
         let known = cursor.checkpoint.as_ref();
@@ -397,7 +397,7 @@ impl Client {
             let find = wire::FindRequest {
                 page_token: token.clone(),
                 known_size: channel.known_size(),
-                ..to_wire(search, size)
+                ..to_wire(search, page.size)
             };
             async move {
                 // Only `Search` takes a period, or one of the ledger's own search names.

@@ -18,6 +18,7 @@ use crate::record::person::Gap;
 use crate::response::trail::AuditTrail;
 
 pub(crate) mod candidate;
+pub(crate) mod exported;
 pub(crate) mod id;
 pub(crate) mod links;
 pub(crate) mod notes;

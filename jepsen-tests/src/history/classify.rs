@@ -54,6 +54,7 @@ pub fn class_of(error: &Error, f: F, tries: Tries) -> Class {
         // A misbehaving log cannot be trusted, not even its refusals.
         | Error::Misbehaviour(_)
         // Served and verified, but not readable by this caller.
+        | Error::Erased { .. }
         | Error::NotOpened { .. }
         | Error::NotText { .. }
         // Only a wait for witnesses ended, which no recorded operation does.

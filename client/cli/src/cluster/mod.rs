@@ -396,16 +396,21 @@ impl ClusterFlags {
 /// Parses `host:port`, optionally with an `https://` or `http://` prefix. The operator's token is
 /// sent to this address, so a bare number or name is rejected before connecting.
 fn parse_address(text: &str) -> Result<String, String> {
-    let port = text.parse::<Uri>().ok().and_then(|uri| {
-        let is_plain = !uri.authority()?.as_str().contains('@') && uri.path().len() <= 1;
+    let is_address = |uri: Uri| {
+        let has_user = uri
+            .authority()
+            .is_some_and(|authority| authority.as_str().contains('@'));
         let is_http = matches!(uri.scheme_str(), None | Some("http" | "https"));
-        uri.port_u16()
-            .filter(|_| is_plain && is_http && uri.host() != Some(""))
-    });
-    match port {
-        Some(1..) => Ok(text.to_owned()),
-        _ => Err("expected a client address, `host:port`".to_owned()),
+        is_http
+            && !has_user
+            && uri.host() != Some("")
+            && uri.port_u16() > Some(0)
+            && uri.path().len() <= 1
+    };
+    if !text.parse().is_ok_and(is_address) {
+        return Err("expected a client address, `host:port`".to_owned());
     }
+    Ok(text.to_owned())
 }
 
 /// Extracts the member description from a node's identity.

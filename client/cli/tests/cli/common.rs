@@ -66,13 +66,6 @@ impl Installed {
             .env("NO_COLOR", "1");
         command
     }
-
-    /// Returns a `candor audit` command for the copy that runs in `folder`.
-    pub(crate) fn auditor(&self, folder: &Path) -> Command {
-        let mut command = self.candor(folder);
-        command.arg("audit");
-        command
-    }
 }
 
 /// A child process that is killed on drop. Its nodes exit with it.

@@ -417,7 +417,7 @@ fn audit_commands(installed: &Installed, folder: &Path) {
     assert!(!bytes.contains(plain), "the evidence contains plaintext");
 
     let verify = "verify evidence.json --trust .candor-dev/policy";
-    let verified = installed.auditor(folder).args(verify.split(' ')).output();
+    let verified = installed.candor(folder).args(verify.split(' ')).output();
     let verified = verified.unwrap();
     assert!(verified.status.success(), "{}", output_text(&verified));
     let without = run(&format!(
@@ -447,7 +447,7 @@ fn audit_commands(installed: &Installed, folder: &Path) {
         let output = run(line);
         assert!(output.status.success(), "{line}: {}", output_text(&output));
     }
-    for line in ["get ", "auditlog ", "evidence "] {
+    for line in ["cache get ", "auditlog ", "evidence "] {
         let empty = run(line);
         assert_eq!(
             empty.status.code(),

@@ -57,16 +57,16 @@ const COMMANDS: &str = "
     certs/127.0.0.1/ca.crt    candor ops config check tls.toml
     policy             candor-audit policy --check policy
     policy             candor-audit policy --export-c2sp policy
-    policy             candor-audit verify evidence.json --trust policy --output json
-    evidence.json      candor-audit verify evidence.json --trust policy --output json
+    policy             candor verify evidence.json --trust policy --output json
+    evidence.json      candor verify evidence.json --trust policy --output json
     kept.note          candor-audit ledger copy --trust policy --since kept.note --output json
-    policy             candor-audit export export --trust policy --output json
-    export/export.json      candor-audit export export --trust policy --output json
-    export/entries.jsonl    candor-audit export export --trust policy --output json
-    export/checkpoint       candor-audit export export --trust policy --output json
-    export/genesis.receipt  candor-audit export export --trust policy --output json
-    export/policy.txt       candor-audit export export --trust policy --output json
-    export/README.txt       candor-audit export export --trust policy --output json
+    policy             candor verify export --trust policy --output json
+    export/export.json      candor verify export --trust policy --output json
+    export/entries.jsonl    candor verify export --trust policy --output json
+    export/checkpoint       candor verify export --trust policy --output json
+    export/genesis.receipt  candor verify export --trust policy --output json
+    export/policy.txt       candor verify export --trust policy --output json
+    export/README.txt       candor verify export --trust policy --output json
 ";
 
 #[tokio::test(flavor = "multi_thread")]

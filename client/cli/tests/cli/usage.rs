@@ -87,7 +87,7 @@ fn invalid_input_exits_with_2_and_is_named_in_the_error() {
     };
     for (words, named) in [
         (vec!["fly"], "fly"),
-        (vec!["completions", "cmd"], "cmd"),
+        (vec!["ops", "completions", "cmd"], "cmd"),
         (vec!["cache", "get", "--temprature", "1"], "--temprature"),
         (vec!["cache", "set", "--ttl", "1", "-"], "--ttl"),
         (vec!["cache", "set", "--ttl", "0s", "-"], "--ttl"),
@@ -124,10 +124,14 @@ fn invalid_input_exits_with_2_and_is_named_in_the_error() {
             ],
             "--computation-type",
         ),
-        (vec!["revoke", "abcdef01"], "--reason"),
-        (vec!["revoke", "abcdef01", "--reason", " "], "--reason"),
+        (vec!["cache", "revoke", "abcdef01"], "--reason"),
+        (
+            vec!["cache", "revoke", "abcdef01", "--reason", " "],
+            "--reason",
+        ),
         (
             vec![
+                "cache",
                 "revoke",
                 "abcdef01",
                 "--reason",
@@ -138,10 +142,10 @@ fn invalid_input_exits_with_2_and_is_named_in_the_error() {
             "--output-hash",
         ),
         (
-            vec!["supersede-model", "a", "b/1", "--reason", "x"],
+            vec!["cache", "supersede-model", "a", "b/1", "--reason", "x"],
             "NAME/VERSION",
         ),
-        (vec!["receipt", "first"], "SEQ|REQUEST_ID"),
+        (vec!["prove", "receipt", "first"], "SEQ|REQUEST_ID"),
         (vec!["cluster", "add", "4"], "host:port"),
         (vec!["cluster", "add", "node-4:"], "host:port"),
         (
@@ -186,6 +190,7 @@ fn invalid_input_exits_with_2_and_is_named_in_the_error() {
         ),
         (
             vec![
+                "ops",
                 "keys",
                 "generate",
                 "--purpose",
@@ -240,12 +245,15 @@ fn a_missing_or_invalid_file_exits_with_1_and_is_named_in_the_error() {
     .unwrap();
     fs::write(folder.path().join("bad.jsonl"), "{}\n").unwrap();
     for (words, named) in [
-        (vec!["get", "abcdef01"], "candor dev"),
+        (vec!["cache", "get", "abcdef01"], "candor dev"),
         (
-            vec!["get", "abcdef01", "--config", "gone.toml"],
+            vec!["cache", "get", "abcdef01", "--config", "gone.toml"],
             "gone.toml",
         ),
-        (vec!["get", "abcdef01", "--config", "odd.toml"], "colour"),
+        (
+            vec!["cache", "get", "abcdef01", "--config", "odd.toml"],
+            "colour",
+        ),
         (vec!["cluster", "status"], "--node"),
         (
             vec![
@@ -260,7 +268,7 @@ fn a_missing_or_invalid_file_exits_with_1_and_is_named_in_the_error() {
         ),
         (vec!["ops", "node", "--config", "gone.toml"], "gone.toml"),
         (vec!["ops", "config", "check", "odd.toml"], "colour"),
-        (vec!["replay", "bad.jsonl"], "line 1"),
+        (vec!["cache", "replay", "bad.jsonl"], "line 1"),
         (vec!["ops", "keys", "export-public", "gone.key"], "gone.key"),
     ] {
         let output = candor(folder.path()).args(&words).output().unwrap();
@@ -290,7 +298,7 @@ fn completions_list_the_commands_and_are_valid_bash() {
     let folder = tempfile::tempdir().unwrap();
     for shell in ["bash", "fish", "zsh"] {
         let output = candor(folder.path())
-            .args(["completions", shell])
+            .args(["ops", "completions", shell])
             .output()
             .unwrap();
         assert!(output.status.success(), "{shell}: {}", output_text(&output));
@@ -474,6 +482,7 @@ fn a_secret_has_mode_600_and_is_never_overwritten_or_printed() {
     let folder = tempfile::tempdir().unwrap();
     let run = |words: &[&str]| candor(folder.path()).args(words).output().unwrap();
     let generate = [
+        "ops",
         "keys",
         "generate",
         "--origin",
@@ -501,6 +510,7 @@ fn a_secret_has_mode_600_and_is_never_overwritten_or_printed() {
     }
 
     let install = [
+        "ops",
         "keys",
         "install",
         "--log-key",

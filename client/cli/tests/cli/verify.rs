@@ -98,7 +98,7 @@ async fn every_file_of_a_cluster_is_recognised_and_no_altered_one_passes() {
         seq=$(seq_of record add loan-17 --field model=risk --field prediction=declined)
         candor prove receipt $seq --out receipt --output json > receipt.json
         candor ops keys generate --purpose attest --out attest.key
-        candor prove receipt $(seq_of attest decision:loan-17 --key attest.key) --out attestation
+        candor prove receipt $(seq_of audit attest decision:loan-17 --key attest.key) --out attestation
         candor record show loan-17 --evidence evidence --html page
         candor evidence renew evidence --out renewed
         candor auditlog decision:loan-17 --output json > auditlog.json

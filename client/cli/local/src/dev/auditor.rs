@@ -35,10 +35,9 @@ impl Auditor {
         })
     }
 
-    /// Runs the auditor and waits for it.
+    /// Runs `candor verify` or `candor audit`, and waits for it.
     pub(crate) async fn run(&self, arguments: &[&str], folder: &Path) -> anyhow::Result<AuditRun> {
         let output = Command::new(&self.program)
-            .arg("audit")
             .args(arguments)
             .current_dir(folder)
             .stdin(Stdio::null())
@@ -48,7 +47,7 @@ impl Auditor {
 
         let text = [output.stdout, output.stderr].concat();
         Ok(AuditRun {
-            command: command_line(&["candor", "audit"].map(str::to_owned), arguments),
+            command: command_line(&["candor".to_owned()], arguments),
             exit_code: output.status.code(),
             text: String::from_utf8_lossy(&text).into_owned(),
         })

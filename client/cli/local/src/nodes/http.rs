@@ -11,7 +11,8 @@ use anyhow::ensure;
 pub fn get(address: &str, path: &str, timeout: Duration) -> anyhow::Result<String> {
     let request = minreq::get(format!("http://{address}{path}"));
     let response = request.with_timeout(timeout.as_secs().max(1)).send()?;
-    let (status, body) = (response.status_code, response.as_str()?);
+    let status = response.status_code;
+    let body = response.as_str()?;
     ensure!(status == 200, "status {status}: {body}");
     Ok(body.to_owned())
 }

@@ -26,7 +26,7 @@ async fn a_narrow_token_reads_nothing_beyond_its_rights_or_its_period() {
     for command in [
         "record find --kind decision",
         "record read 1 prompt",
-        "checkpoint",
+        "prove checkpoint",
     ] {
         shell.refused(
             &format!("{command} --config bot/client.toml"),

@@ -23,7 +23,7 @@ async fn a_full_tenant_adds_nothing_but_can_erase_and_a_removed_one_keeps_only_w
     let plain = shell.decide("plain", GLOBEX);
     let held = shell.decide("held", GLOBEX);
     shell.decide("erased", GLOBEX);
-    let usage = shell.admin("tenant usage globex");
+    let usage = shell.admin("ops tenant usage globex");
     shell.run(&format!("prove range --out before --config {GLOBEX}"));
     let entries = own_entries(&shell, "before");
     let contents = entries.iter().flat_map(|(_, entry)| contents_of(entry));

@@ -47,7 +47,10 @@ async fn a_witness_waits_for_the_backup_until_that_has_stalled_for_too_long() {
     let cluster = start_for_anchor().await;
     let root = cluster.root();
 
-    run(root, "anchor keygen --out head.key --config client.toml");
+    run(
+        root,
+        "ops anchor keygen --out head.key --config client.toml",
+    );
     let keys = run(root, "audit watch --state watcher --init w.example");
     let key = keys.lines().find_map(|line| line.strip_prefix("witness "));
     let witness = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -47,7 +47,7 @@ async fn one_policy_verifies_evidence_from_before_and_after_two_quick_replacemen
 
     let verdicts = |name: &str, policy: &str| {
         [format!("verify {name}.json"), format!("verify {name}")].map(|command| {
-            let arguments = format!("audit {command} --trust {policy}");
+            let arguments = format!("{command} --trust {policy}");
             candor(&root)
                 .args(arguments.split(' '))
                 .output()

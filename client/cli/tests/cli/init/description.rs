@@ -72,7 +72,7 @@ applications = ["billing"]
     ] {
         assert!(text.contains(from), "{from}");
         deployment.write("operator/deployment.toml", &text.replace(from, to));
-        deployment.refuses("init n5", expected);
+        deployment.refuses("ops init n5", expected);
     }
 }
 

@@ -288,7 +288,7 @@ fn a_truncated_key_is_refused_and_reaches_no_host() {
         let whole = deployment.read(name);
         for length in [0, 4, whole.len() - 10] {
             deployment.write(name, whole.get(..length).unwrap());
-            deployment.refuses("init", &format!("{name}` is truncated"));
+            deployment.refuses("ops init", &format!("{name}` is truncated"));
         }
         deployment.write(name, &whole);
     }

@@ -254,11 +254,11 @@ fn the_first_policy_verifies_everything(cluster: &Cluster) {
         "verify old.json",
         "verify new.json",
         "verify renewed.json",
-        "export export",
-        "ledger node-4/ledger",
-        &format!("ledger grpc://{node} --token-file operator.token"),
+        "verify export",
+        "audit ledger node-4/ledger",
+        &format!("audit ledger grpc://{node} --token-file operator.token"),
     ] {
-        run(cluster, &format!("audit {audit} --trust policy"));
+        run(cluster, &format!("{audit} --trust policy"));
     }
 
     let current = run(cluster, "cluster policy --trust policy");

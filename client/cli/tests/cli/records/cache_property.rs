@@ -447,7 +447,10 @@ impl Trial {
     /// Every request has another fingerprint under the new key, so the cache starts empty.
     fn rotate(&mut self) {
         self.history.push("rotate".to_owned());
-        run(self.cluster.root(), "keys tenant rotate --config ring.toml");
+        run(
+            self.cluster.root(),
+            "ops keys tenant rotate --config ring.toml",
+        );
         self.client = connect(&self.cluster);
         self.map
             .rotated

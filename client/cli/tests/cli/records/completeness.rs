@@ -86,7 +86,10 @@ fn switch_to_tls(root: &Path, port: u16) {
 
 pub(super) fn start_anchor(root: &Path, port: u16) -> KillOnDrop {
     let mut anchor = candor(root);
-    let anchor = anchor.arg("anchor").stderr(log(root, "anchor.log")).spawn();
+    let anchor = anchor
+        .args(["ops", "anchor"])
+        .stderr(log(root, "anchor.log"))
+        .spawn();
     let anchor = KillOnDrop(anchor.unwrap());
     let start = Instant::now();
     while TcpStream::connect(("127.0.0.1", port)).is_err() {

@@ -85,7 +85,7 @@ fn verify_evidence(root: &Path, evidence: &str) -> String {
     }
 
     let verify = ["verify", evidence, "--trust", "policy", "--verbose"];
-    let audit = auditor(empty.path()).args(verify).output().unwrap();
+    let audit = candor(empty.path()).args(verify).output().unwrap();
     assert!(audit.status.success(), "{}", output_text(&audit));
     output_text(&audit)
 }

@@ -31,7 +31,10 @@ impl Services {
     fn configure(cluster: &Cluster) -> Self {
         let root = cluster.root();
         let port = free_ports(3) + 1;
-        run(root, "anchor keygen --out head.key --config client.toml");
+        run(
+            root,
+            "ops anchor keygen --out head.key --config client.toml",
+        );
         let keys = run(root, "audit watch --state watcher --init auditor.example/w");
         let key = keys.lines().find_map(|line| line.strip_prefix("checker "));
         let anchor = format!(

@@ -4,7 +4,7 @@
 //! its type reads as `None`, and [`Field::raw`] still returns it.
 //!
 //! ```
-//! use candor_records::schema::{RecordFields, RecordKind, ReviewAction, field};
+//! use candor_records::record::schema::{RecordFields, RecordKind, ReviewAction, field};
 //!
 //! let review = RecordFields::new(RecordKind::Review)
 //!     .with(field::REVIEW_ACTION, ReviewAction::Override)

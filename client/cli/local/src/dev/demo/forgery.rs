@@ -57,7 +57,7 @@ impl Demo<'_> {
 
         let policy = self.folder.path("policy").display().to_string();
         let ledger = ledger.display().to_string();
-        self.expect_rejection(&["ledger", &ledger, "--trust", &policy], seq)
+        self.expect_rejection(&["audit", "ledger", &ledger, "--trust", &policy], seq)
             .await?;
 
         let file = copy.join("evidence.json");
@@ -109,7 +109,7 @@ impl Demo<'_> {
             run.line_with("replayed").unwrap_or_default()
         ))?;
 
-        let audit = ["ledger", &forged, "--trust", &policy];
+        let audit = ["audit", "ledger", &forged, "--trust", &policy];
         let run = self
             .audit_expecting_status(&audit, 0, "the forgery is not valid by itself")
             .await?;

@@ -67,7 +67,7 @@ async fn no_task_reports_success_or_publishes_a_date_while_ledger_time_is_ahead(
     let port = free_ports(1) + 1;
     super::write_clients(&cluster);
 
-    let head_key = expect(root, None, 0, "anchor keygen --out head.key");
+    let head_key = expect(root, None, 0, "ops anchor keygen --out head.key");
     let (key, _witness) = witness(root, "w", port, head_key.trim());
     let notary = |name: &str, shift: &str| {
         let algorithm = &rcgen::PKCS_ECDSA_P256_SHA256;

@@ -40,7 +40,7 @@ impl World {
         let base = free_ports(5);
         write_clients(cluster);
         let minio = (!is_waived("minio")).then(|| Minio::start(&root, base + 4));
-        let head_key = expect(&root, None, 0, "anchor keygen --out head.key");
+        let head_key = expect(&root, None, 0, "ops anchor keygen --out head.key");
         let [(first, one), (second, two)] = [("w1", base + 1), ("w2", base + 2)]
             .map(|(name, port)| witness(&root, name, port, head_key.trim()));
         let down = WitnessKey::generate("w3.example", &mut |bytes| bytes.fill(3)).unwrap();
@@ -244,7 +244,9 @@ fn check_evidence_and_exports(world: &World, cluster: &Cluster) {
 
 fn check_the_running_process(world: &World) {
     let mut command = candor(&world.root);
-    let running = command.arg("anchor").stderr(log(&world.root, "anchor.log"));
+    let running = command
+        .args(["ops", "anchor"])
+        .stderr(log(&world.root, "anchor.log"));
     let mut running = KillOnDrop(running.spawn().unwrap());
     wait_for_port(world.metrics_port);
     world.run(
