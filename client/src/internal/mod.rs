@@ -4,7 +4,6 @@ mod client_ext;
 mod extensions;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;

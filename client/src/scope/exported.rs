@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use candor_ledger::entry::Subject;
 use candor_macros::compiled_once;
-use candor_records::record::names;
 
 use super::Scope;
 use super::policy::Verb;

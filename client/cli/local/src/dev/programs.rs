@@ -160,6 +160,6 @@ mod tests {
     fn commands_are_quoted_where_a_shell_needs_it() {
         let program = ["candor-audit".to_owned()];
         let line = command_line(&program, &["verify", "my file", "it's", ""]);
-        assert_eq!(line, r"candor-audit verify 'my file' "it's" ''");
+        assert_eq!(line, r#"candor-audit verify 'my file' "it's" ''"#);
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Output;
 use std::time::Duration;
 
-use crate::common::{auditor, candor, output_text, with_nodes};
+use crate::common::{candor, output_text, with_nodes};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use candor_client::{
