@@ -12,16 +12,16 @@ use crate::file::FileArgs;
 #[derive(Debug, Subcommand)]
 #[non_exhaustive]
 pub enum Command {
-    Export(Box<ExportArgs>),
     #[command(flatten)]
-    WholeLedger(WholeLedgerCommand),
+    Shared(SharedCommand),
     Verify(Box<VerifyCommand>),
 }
 
 // The commands that `candor audit` has too. It checks single files with `candor verify`.
 #[derive(Debug, Subcommand)]
 #[non_exhaustive]
-pub enum WholeLedgerCommand {
+pub enum SharedCommand {
+    Export(Box<ExportArgs>),
     Ledger(Box<LedgerArgs>),
     Misbehaviour(Box<misbehaviour::MisbehaviourArgs>),
     Mandates(Box<MandatesArgs>),
@@ -70,13 +70,13 @@ mod tests {
     fn every_duration_flag_takes_the_common_grammar() {
         let expected = Duration::from_mins(90);
         let ledger = parse("ledger dir --trust policy --max-age 1h30m --max-unwitnessed 90min");
-        let Ok(Command::WholeLedger(WholeLedgerCommand::Ledger(args))) = &ledger else {
+        let Ok(Command::Shared(SharedCommand::Ledger(args))) = &ledger else {
             panic!("{ledger:?}");
         };
 
         assert_eq!([args.max_age, args.max_unwitnessed], [Some(expected); 2]);
         let interval = |text| match parse(&format!("watch --state s --init n --interval {text}")) {
-            Ok(Command::WholeLedger(WholeLedgerCommand::Watch(args))) => Some(args.interval),
+            Ok(Command::Shared(SharedCommand::Watch(args))) => Some(args.interval),
             _ => None,
         };
         let parsed = ["1h30m", "5400", "0", "0s", "1.5"].map(interval);

@@ -49,7 +49,7 @@ pub use candor_report::{
     EvidenceSet, VerifiedEvidence, coverage_json, expired_json, later_change_warning,
     summary::StatedQuestion,
 };
-pub use command::{Command, WholeLedgerCommand};
+pub use command::{Command, SharedCommand};
 use read::ReadError;
 #[cfg(feature = "watch")]
 pub use watch::disk_rules::DiskRules;
@@ -69,21 +69,21 @@ pub const WITNESS_STUCK_PREFIX: &str = "stuck: ";
 /// Runs a check, prints its report, and returns the exit status that the help text lists.
 pub fn run(command: &Command, output: Output) -> ExitCode {
     match command {
-        Command::Export(export) => exit_code(export::run(export, output)),
         Command::Verify(verify) => exit_code(file::verify(verify.file.clone(), None, output)),
-        Command::WholeLedger(command) => run_on_whole_ledger(command, output),
+        Command::Shared(command) => run_shared(command, output),
     }
 }
 
 /// Like [`run`], for the commands that `candor audit` has too.
-pub fn run_on_whole_ledger(command: &WholeLedgerCommand, output: Output) -> ExitCode {
+pub fn run_shared(command: &SharedCommand, output: Output) -> ExitCode {
     exit_code(match command {
-        WholeLedgerCommand::Ledger(ledger) => ledger::run(ledger, output),
-        WholeLedgerCommand::Misbehaviour(args) => misbehaviour::run(args, output),
-        WholeLedgerCommand::Mandates(mandates) => mandates::run(mandates, output),
-        WholeLedgerCommand::Policy(policy) => policy::run(policy, output),
+        SharedCommand::Export(export) => export::run(export, output),
+        SharedCommand::Ledger(ledger) => ledger::run(ledger, output),
+        SharedCommand::Misbehaviour(args) => misbehaviour::run(args, output),
+        SharedCommand::Mandates(mandates) => mandates::run(mandates, output),
+        SharedCommand::Policy(policy) => policy::run(policy, output),
         #[cfg(feature = "watch")]
-        WholeLedgerCommand::Watch(args) => Ok(watch::run(args, output)),
+        SharedCommand::Watch(args) => Ok(watch::run(args, output)),
     })
 }
 

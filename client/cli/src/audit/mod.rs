@@ -50,14 +50,14 @@ impl ProveCommand {
 #[derive(Subcommand)]
 pub(crate) enum AuditCommand {
     #[command(flatten)]
-    Auditor(candor_audit::WholeLedgerCommand),
+    Auditor(candor_audit::SharedCommand),
     Attest(AttestArgs),
 }
 
 impl AuditCommand {
     pub(crate) fn run(&self, output: Output) -> anyhow::Result<ExitCode> {
         match self {
-            Self::Auditor(command) => Ok(candor_audit::run_on_whole_ledger(command, output.into())),
+            Self::Auditor(command) => Ok(candor_audit::run_shared(command, output.into())),
             Self::Attest(args) => attest(args, output),
         }
     }

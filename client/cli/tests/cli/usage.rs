@@ -91,26 +91,35 @@ fn invalid_input_exits_with_2_and_is_named_in_the_error() {
         (vec!["cache", "get", "--temprature", "1"], "--temprature"),
         (vec!["cache", "set", "--ttl", "1", "-"], "--ttl"),
         (vec!["cache", "set", "--ttl", "0s", "-"], "--ttl"),
-        (with(&["set"], &["--param", "seed"]), "--param"),
-        (with(&["set"], &["--temperature", "warm"]), "temperature"),
-        (with(&["set"], &["--top-p", "1e99"]), "top_p"),
+        (with(&["cache", "set"], &["--param", "seed"]), "--param"),
         (
-            with(&["set"], &["--param", "n=2048.0", "--top-p", "x"]),
+            with(&["cache", "set"], &["--temperature", "warm"]),
+            "temperature",
+        ),
+        (with(&["cache", "set"], &["--top-p", "1e99"]), "top_p"),
+        (
+            with(&["cache", "set"], &["--param", "n=2048.0", "--top-p", "x"]),
             "write `n=2048`",
         ),
         (
-            with(&["set"], &["--param", "seed=1", "--param", "seed=2"]),
+            with(
+                &["cache", "set"],
+                &["--param", "seed=1", "--param", "seed=2"],
+            ),
             "`--param seed` is given twice",
         ),
         (
-            with(&["set"], &["--model-checksum", "abc"]),
+            with(&["cache", "set"], &["--model-checksum", "abc"]),
             "--model-checksum",
         ),
         (
-            with(&["set"], &["--finish-reason", "too long"]),
+            with(&["cache", "set"], &["--finish-reason", "too long"]),
             "finish_reason",
         ),
-        (with(&["set"], &["--prompt-hash", "00"]), "--prompt"),
+        (
+            with(&["cache", "set"], &["--prompt-hash", "00"]),
+            "--prompt",
+        ),
         (vec!["cache", "set", "--model-name", "m"], "--model-version"),
         (vec!["cache", "set", "--pattern", "fuzzy"], "--pattern"),
         (

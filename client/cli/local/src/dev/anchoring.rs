@@ -163,7 +163,14 @@ async fn write_witnessed_policy(
     }
     let head = HeadKey::parse_secret_text(&read_secret(&head_file)?)?;
 
-    let init = ["watch", "--state", "watcher", "--init", "watcher.local"];
+    let init = [
+        "audit",
+        "watch",
+        "--state",
+        "watcher",
+        "--init",
+        "watcher.local",
+    ];
     let run = auditor.run(&init, cluster.root()).await?;
     let checker = run
         .text

@@ -80,7 +80,7 @@ async fn a_narrow_token_reads_nothing_beyond_its_rights_or_its_period() {
     shell.refused(&format!("{export} --from 0"), "within that period");
     shell.run(export);
     shell.run(&format!(
-        "verify period --trust policy --tenant acme --from {from} --to {to}"
+        "audit export period --trust policy --tenant acme --from {from} --to {to}"
     ));
     let entries = shell.read("period/entries.jsonl");
     assert_eq!(

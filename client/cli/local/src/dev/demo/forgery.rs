@@ -96,7 +96,9 @@ impl Demo<'_> {
 
         // A watcher of its own, because one that has seen a fork never cosigns again.
         let state = path("rewritten/watcher");
-        let watch = ["watch", "--once", "--state", &state, "--trust", &policy];
+        let watch = [
+            "audit", "watch", "--once", "--state", &state, "--trust", &policy,
+        ];
         let token = path(anchoring::WATCHER_TOKEN);
         let nodes = anchoring::node_urls(self.cluster);
         let mut watch_genuine = [watch.as_slice(), &["--token-file", &token]].concat();
@@ -131,6 +133,7 @@ impl Demo<'_> {
             .lines()
             .find_map(|line| line.strip_prefix("proof "));
         let check = [
+            "audit",
             "misbehaviour",
             proof.unwrap_or_default().trim_start(),
             "--trust",

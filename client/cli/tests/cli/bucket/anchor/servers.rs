@@ -32,7 +32,7 @@ pub(crate) fn witness(root: &Path, name: &str, port: u16, head_key: &str) -> (St
         assert!(output.status.success(), "{}", output_text(&output));
         output_text(&output)
     };
-    let created = run(format!("ops init --name {name}.example"));
+    let created = run(format!("init --name {name}.example"));
     let prefix = format!("{name}.example+");
     let key = created
         .split_whitespace()
