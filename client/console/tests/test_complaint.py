@@ -91,7 +91,7 @@ class Complaint(BrowserTest):
 
         mandate = self.folder / "mandate.json"
         mandate.write_text(json.dumps({"tools": [{"server": "shop", "name": "get_order"}]}))
-        self.candor("risk", "mandate", "approve", "helper/2026-01-15", str(mandate))
+        self.candor("risk", "model", "approve", "helper/2026-01-15", str(mandate))
 
         self.model_port = free_port()
         self.mcp_port = free_port()

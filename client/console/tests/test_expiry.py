@@ -192,7 +192,7 @@ class Expiry(unittest.TestCase):
         for actor, rights in RIGHTS.items():
             grant = ["--tenant", "acme", "--actor", actor, "--rights", rights]
             files = ["--file", str(self.dev / "tokens"), "--out", str(self.dev / f"{actor}.token")]
-            self.candor("a token is issued", "keys", "token", *grant, *files)
+            self.candor("a token is issued", "ops", "keys", "token", *grant, *files)
             config = client.replace("service-a.token", f"{actor}.token")
             (self.dev / f"{actor}.toml").write_text(config)
 
@@ -201,7 +201,7 @@ class Expiry(unittest.TestCase):
             endpoints = f'endpoints = ["http://127.0.0.1:{port}"]\n# '
             config = (self.dev / "backup.toml").read_text().replace("endpoints = ", endpoints)
             (self.dev / "one.toml").write_text(config)
-            self.retry("each node loads the tokens", "checkpoint", *self.config("one"))
+            self.retry("each node loads the tokens", "prove", "checkpoint", *self.config("one"))
 
     def start_gateway(self):
         model = ThreadingHTTPServer(("127.0.0.1", 0), Model)
@@ -382,7 +382,7 @@ class Expiry(unittest.TestCase):
         (self.dev / "node-4.toml").write_text(config)
 
         key = ["--log-key", str(self.dev / "log.key"), "--folder", str(self.dev / "node-4")]
-        self.candor("the new node gets the log's keys", "keys", "install", *key)
+        self.candor("the new node gets the log's keys", "ops", "keys", "install", *key)
         self.spawn("node-4", "ops", "node", *self.config("node-4"))
         wait_for(BASE_PORT + 10)
         address = f"127.0.0.1:{BASE_PORT + 10}"
@@ -397,7 +397,7 @@ class Expiry(unittest.TestCase):
 
         loan = self.record_cases(ANN)
         needles = needles_of(ANN, loan["body"]["record"]["person"])
-        self.candor("a receipt is issued", "receipt", str(loan["seq"]), "--out", "loan.receipt")
+        self.candor("a receipt is issued", "prove", "receipt", str(loan["seq"]), "--out", "loan.receipt")
         self.back_up()
 
         self.record_cases(BOB)
@@ -452,7 +452,7 @@ class Expiry(unittest.TestCase):
         self.candor("a later case is recorded", "record", "add", "later", "--field", "model=m")
         [later] = self.find("--decision", "later")
         witnessed = [str(later["seq"]), "--tlog-proof", "--wait-for-witness", "--out", "later"]
-        self.candor("the witness goes on", "receipt", *witnessed)
+        self.candor("the witness goes on", "prove", "receipt", *witnessed)
 
         access = ["--token-file", str(self.dev / "watcher.token"), "--max-unwitnessed", "10m"]
         for name, port in (("an old", BASE_PORT + 1), ("the new", BASE_PORT + 10)):

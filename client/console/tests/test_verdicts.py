@@ -545,7 +545,7 @@ class GeneratedCases(TenantTest):
             )
             entry = str(self.api(f"cases/{case.id}")["records"][0]["entry"])
             for command in (
-                ["receipt", entry, "--out", receipt],
+                ["prove", "receipt", entry, "--out", receipt],
                 ["evidence", "renew", receipt],
                 [
                     "prove",

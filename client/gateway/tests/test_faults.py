@@ -144,7 +144,7 @@ class Faults(unittest.TestCase):
         first, again = self.send(), self.send()
         self.assert_misses(1, first, again)
         fingerprint = again.headers["x-candor-fingerprint"]
-        run("revoke", fingerprint, "--reason", "it was wrong")
+        run("cache", "revoke", fingerprint, "--reason", "it was wrong")
         fresh = self.send()
         self.assert_misses(1, fresh)
         self.assertNotEqual(fresh.json()["choices"], first.json()["choices"])
@@ -152,7 +152,7 @@ class Faults(unittest.TestCase):
 
         self.send(headers={"cache-control": "no-cache"})
         self.assert_misses(2, self.send(), self.send())
-        run("reinstate", fingerprint, "--reason", "it was right")
+        run("cache", "reinstate", fingerprint, "--reason", "it was right")
         self.assertEqual(self.send().json()["choices"], first.json()["choices"])
 
     def test_identical_concurrent_calls_reach_the_provider_once(self) -> None:
