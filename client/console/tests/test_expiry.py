@@ -397,7 +397,9 @@ class Expiry(unittest.TestCase):
 
         loan = self.record_cases(ANN)
         needles = needles_of(ANN, loan["body"]["record"]["person"])
-        self.candor("a receipt is issued", "prove", "receipt", str(loan["seq"]), "--out", "loan.receipt")
+        self.candor(
+            "a receipt is issued", "prove", "receipt", str(loan["seq"]), "--out", "loan.receipt"
+        )
         self.back_up()
 
         self.record_cases(BOB)

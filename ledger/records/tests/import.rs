@@ -122,6 +122,12 @@ fn every_way_of_saving_a_table_gives_the_same_records() {
         );
     }
 
+    let unmarked: Vec<_> = "id,model\na-1,m\n"
+        .bytes()
+        .flat_map(|byte| [byte, 0])
+        .collect();
+    assert!(import(&unmarked, "").unwrap_err().contains("UTF-16"));
+
     let latin = b"id,model,score,note\na-1,m,0.915,tr\xe8s tard\na-2,m,0.095,\n";
     assert!(
         import(latin, "")

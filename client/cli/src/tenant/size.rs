@@ -19,6 +19,10 @@ impl FromStr for Quota {
             return Ok(Self(None));
         }
 
+        if text.contains('.') && !text.contains(char::is_alphabetic) {
+            return Err("a fraction needs a unit, such as 1.5GiB");
+        }
+
         match text.parse() {
             Ok(ByteSize(bytes)) if bytes < BYTES_LIMIT => Ok(Self(Some(bytes))),
             Ok(_) => Err("expected less than 8192TiB"),
@@ -42,7 +46,7 @@ mod tests {
             assert_eq!(text.parse(), Ok(Quota(bytes)), "{text}");
         }
 
-        for text in ["", "GiB", "-1", "8192TiB", "99999999999TB", "5é"] {
+        for text in ["", "GiB", "-1", "1.5", "8192TiB", "99999999999TB", "5é"] {
             assert!(text.parse::<Quota>().is_err(), "{text}");
         }
     }

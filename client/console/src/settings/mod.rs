@@ -230,19 +230,34 @@ pub(crate) fn from_files(
     }
 }
 
-/// Imports each section that only a file has. SQL, which may name a person, is left to the command.
-pub(crate) async fn import_files(client: &Client, folder: &Path) -> anyhow::Result<()> {
-    let settings = Box::pin(client.settings()).await?;
+/// Imports each section that only a file has, and warns of those that it cannot.
+pub(crate) async fn import_files(client: &Client, folder: &Path, settings: &Settings) {
     for &section in Section::ALL {
-        if settings.version(section).is_some() {
-            continue;
+        if settings.version(section).is_none()
+            && let Err(error) = Box::pin(import_file(section, client, folder, settings)).await
+        {
+            tracing::warn!("`{section}` is still a file, see `candor settings import`: {error:#}");
         }
-        if let Some(fields) = from_files(section, folder)? {
-            let change = Change::new(section, 0, fields)?;
-            change.refuse_new_sql(&settings)?;
-            change.save(client).await?;
-            tracing::info!("imported the settings `{section}`: their file no longer applies");
-        }
+    }
+}
+
+/// SQL, which may name a person, is left to the command.
+async fn import_file(
+    section: Section,
+    client: &Client,
+    folder: &Path,
+    settings: &Settings,
+) -> anyhow::Result<()> {
+    let Some(fields) = from_files(section, folder)? else {
+        return Ok(());
+    };
+
+    let change = Change::new(section, 0, fields)?;
+    change.refuse_new_sql(settings)?;
+    change.save(client).await?;
+    tracing::info!("imported the settings `{section}` from their file");
+    if section == Section::Alerts {
+        tracing::info!("keep `alerts.toml`: the webhooks' URLs and secrets stay in it");
     }
     Ok(())
 }

@@ -170,9 +170,7 @@ pub(crate) async fn serve(
         }
     }
 
-    if let Err(error) = Box::pin(console.import_settings()).await {
-        tracing::warn!("some settings are still files, see `candor settings import`: {error:#}");
-    }
+    Box::pin(console.import_settings()).await?;
 
     let url = listener.url()?;
     console.monitor.listener.get_or_init(|| url.clone());

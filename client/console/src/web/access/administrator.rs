@@ -15,7 +15,9 @@ impl Console {
     pub(in crate::web) async fn import_settings(&self) -> anyhow::Result<()> {
         let administrator = self.link_client.lock().clone();
         let client = administrator.as_ref().unwrap_or(&self.replica.client);
-        import_files(client, &self.folder).await
+        let settings = self.replica.settings()?;
+        import_files(client, &self.folder, &settings).await;
+        Ok(())
     }
 
     /// Makes an administrator the first approver, unless approvers are named. It happens when they

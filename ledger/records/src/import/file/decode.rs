@@ -48,6 +48,13 @@ impl<R: BufRead> Utf8Reader<R> {
             self.decoder
                 .decode_to_string_without_replacement(bytes, &mut text, self.is_finished);
         self.bytes.consume(read);
+
+        // UTF-16 without a byte order mark is mostly valid UTF-8, and would be imported as gibberish.
+        if self.line == 1 && text.lines().next().is_some_and(|line| line.contains('\0')) {
+            return Err(invalid(
+                "line 1 has zero bytes, as text in UTF-16 does: save the file as UTF-8, or pass its `--encoding`, `utf-16le` or `utf-16be`",
+            ));
+        }
         self.line += text.matches('\n').count();
 
         if matches!(result, DecoderResult::Malformed(..)) {
