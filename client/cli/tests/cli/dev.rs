@@ -259,7 +259,7 @@ fn cache_commands(folder: &Path) {
                       --temperature 0.70 --param seed=7";
     let candor = env!("CARGO_BIN_EXE_candor");
     let run = |line: &str| shell(folder, line);
-    let get = format!("{candor} get {conditions}");
+    let get = format!("{candor} cache get {conditions}");
 
     let missed = run(&get);
     assert_eq!(
@@ -275,7 +275,7 @@ fn cache_commands(folder: &Path) {
     );
 
     let set = run(&format!(
-        "printf 4 | {candor} set {conditions} --ttl 1h --output json"
+        "printf 4 | {candor} cache set {conditions} --ttl 1h --output json"
     ));
     assert!(set.status.success(), "{}", output_text(&set));
     let set: serde_json::Value = serde_json::from_slice(&set.stdout).unwrap();
@@ -287,13 +287,13 @@ fn cache_commands(folder: &Path) {
     // Look up by an equivalent number notation, and by a fingerprint prefix.
     for line in [
         get.replace("0.70", "7e-1"),
-        format!("{candor} get {digits}"),
+        format!("{candor} cache get {digits}"),
     ] {
         let hit = run(&line);
         assert_eq!(hit.stdout, b"4", "{line}: {}", output_text(&hit));
     }
 
-    let conflict = run(&format!("printf 5 | {candor} set {conditions}"));
+    let conflict = run(&format!("printf 5 | {candor} cache set {conditions}"));
     assert_eq!(
         conflict.status.code(),
         Some(1),
@@ -301,11 +301,11 @@ fn cache_commands(folder: &Path) {
         output_text(&conflict)
     );
 
-    let unknown = run(&format!("{candor} get 0123456789"));
+    let unknown = run(&format!("{candor} cache get 0123456789"));
     assert_eq!((unknown.status.code(), unknown.stdout.len()), (Some(1), 0));
 
     let revoked = run(&format!(
-        "{candor} revoke {digits} --reason 'the sum is disputed'"
+        "{candor} cache revoke {digits} --reason 'the sum is disputed'"
     ));
     assert!(revoked.status.success(), "{}", output_text(&revoked));
     let after_revocation = run(&get);
@@ -325,7 +325,9 @@ fn cache_commands(folder: &Path) {
     );
     point_in_time_lookups(folder, &get, &set["entry"]["seq"]);
 
-    let reinstated = run(&format!("{candor} reinstate {digits} --reason settled"));
+    let reinstated = run(&format!(
+        "{candor} cache reinstate {digits} --reason settled"
+    ));
     assert!(reinstated.status.success(), "{}", output_text(&reinstated));
     assert_eq!(run(&get).stdout, b"4");
 
@@ -337,11 +339,11 @@ fn attest_and_prove(folder: &Path, digits: &str, seq: &serde_json::Value) {
     let candor = env!("CARGO_BIN_EXE_candor");
     let run = |line: &str| shell(folder, line);
     let key = run(&format!(
-        "{candor} keys generate --purpose attest --out auditor.key"
+        "{candor} ops keys generate --purpose attest --out auditor.key"
     ));
     assert!(key.status.success(), "{}", output_text(&key));
 
-    let attested = run(&format!("{candor} attest {digits} --key auditor.key"));
+    let attested = run(&format!("{candor} audit attest {digits} --key auditor.key"));
     assert!(
         output_text(&attested).contains("proved"),
         "{}",
@@ -366,10 +368,10 @@ fn attest_and_prove(folder: &Path, digits: &str, seq: &serde_json::Value) {
     }
 
     let checkpoint = run(&format!(
-        "{candor} checkpoint -o kept.note && {candor} checkpoint --since kept.note"
+        "{candor} prove checkpoint -o kept.note && {candor} prove checkpoint --since kept.note"
     ));
     assert!(checkpoint.status.success(), "{}", output_text(&checkpoint));
-    let receipt = run(&format!("{candor} receipt {seq}"));
+    let receipt = run(&format!("{candor} prove receipt {seq}"));
     assert!(
         output_text(&receipt).contains("c2sp.org/tlog-proof@v1"),
         "{}",

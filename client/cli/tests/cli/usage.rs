@@ -161,7 +161,7 @@ fn invalid_input_exits_with_2_and_is_named_in_the_error() {
             vec!["cluster", "status", "--node", "localhost"],
             "host:port",
         ),
-        (vec!["export"], "--out"),
+        (vec!["prove", "range"], "--out"),
         (
             vec!["evidence", "abcdef01", "--output", "mine"],
             "--out mine",
