@@ -23,6 +23,7 @@ use candor_records::judge::settings::{Retention, Section, Settings};
 use candor_records::record::turn::TurnId;
 use candor_records::transcript::Transcript;
 use candor_records::value::phrase::Excerpt;
+#[cfg(feature = "page")]
 use candor_report::Bundle;
 
 use crate::cache::compute::Begun;
@@ -144,6 +145,7 @@ pub trait ClientExt {
         options: &IndexOptions,
     ) -> Result<PeriodResponse, Error>;
     async fn expiry_entries(&self, proofs: &[RunProof], since: Micros) -> Result<Vec<Seq>, Error>;
+    #[cfg(feature = "page")]
     async fn issue_report(
         &self,
         bundle: &mut Bundle,

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use candor_ledger::codec::{Malformed, Reader, Writer};
 use candor_ledger::entry::Entry;
+#[cfg(feature = "page")]
 use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::fingerprint::{FieldError, Fingerprint};
 use candor_ledger::ids::Seq;
@@ -15,6 +16,8 @@ use candor_macros::forward_to;
 use candor_records::record::privacy::PrivacyPolicy;
 use candor_records::transcript::Transcript;
 
+#[cfg(feature = "page")]
+use crate::PageError;
 use crate::import::returns::{ExportSurvey, Repetition};
 use crate::record::order::BatchSequence;
 use crate::record::stored_form::StoredForm;
@@ -22,9 +25,9 @@ use crate::request::parsed::ParsedRecord;
 use crate::transport::call::LastFailure;
 use crate::{
     AnchorOptions, Candidate, CandidateReview, CaseSet, Deduplicator, Delivery, ErasureGuard,
-    ErasureTarget, Error, Fields, Follower, ImportCheck, ImportedFile, NewRecord, PageError,
-    Parameters, PersonIds, PreparedRecords, RangeReader, Recorded, RowChange, RowConflict, SetItem,
-    Source, Story, Unproven,
+    ErasureTarget, Error, Fields, Follower, ImportCheck, ImportedFile, NewRecord, Parameters,
+    PersonIds, PreparedRecords, RangeReader, Recorded, RowChange, RowConflict, SetItem, Source,
+    Story, Unproven,
 };
 
 #[forward_to(AnchorOptions)]
@@ -165,6 +168,7 @@ pub trait SourceExt {
 
 #[forward_to(Story)]
 pub trait StoryExt {
+    #[cfg(feature = "page")]
     fn page_with_transcript(
         &self,
         evidence: &EvidenceFile,

@@ -145,6 +145,7 @@ impl Mapper {
     }
 
     /// Whether a header cell names a column that this mapper would use.
+    #[cfg(feature = "files")]
     pub(crate) fn knows_column(&self, name: &str) -> bool {
         let mut paths = self
             .mapping
