@@ -42,8 +42,8 @@ impl Client {
     /// bytes are returned, as are those of the earlier turns from which the content is rebuilt.
     ///
     /// # Errors
-    /// [`Error::Rejected`] with `INVALID_FIELD` if the record has no such content or it was erased,
-    /// which [`Error::is_erased`] tells apart.
+    /// [`Error::Rejected`] with `INVALID_FIELD` if the record has no such content.
+    /// [`Error::Erased`] if it was erased.
     /// [`Error::NotOpened`] if it was encrypted with another tenant key.
     #[compiled_once]
     pub async fn read_content(&self, record: Seq, role: &str) -> Result<RecordContent, Error> {

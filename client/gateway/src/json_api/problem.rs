@@ -199,6 +199,7 @@ impl From<Error> for Problem {
                 field,
                 ..
             } => return Self::rejected(&code, message, field),
+            Error::Erased { message, .. } => return Self::new(Code::Erased, message),
             Error::Key(_) | Error::NotOpened { .. } => {
                 return Self::new(Code::TenantKey, error.to_string());
             }
