@@ -4,11 +4,17 @@ use std::time::Duration;
 
 /// Parses one or more numbers, each followed by a unit such as `d`, `h`, `m`, `s` or `ms`.
 ///
-/// The result is capped at `u64::MAX` milliseconds, so that adding it to a time cannot overflow.
+/// The result is in whole milliseconds, and capped at `u64::MAX` of them, so that adding it to a time cannot overflow.
 pub fn parse(text: &str) -> Result<Duration, String> {
+    // The library reads `1M` as a month, which would stretch a token meant to last a minute.
+    if text.contains('M') {
+        return Err("`M` is ambiguous: write `m` for minutes, or days such as `30d`".to_owned());
+    }
+
     let total =
         humantime::parse_duration(text).map_err(|error| format!("{error}; expected {EXPECTED}"))?;
-    Ok(total.min(Duration::from_millis(u64::MAX)))
+    let millis = u64::try_from(total.as_millis()).unwrap_or(u64::MAX);
+    Ok(Duration::from_millis(millis))
 }
 
 /// Like [`parse`], but rejects zero.
@@ -60,6 +66,7 @@ mod tests {
             "1",
             "-1h",
             "1x",
+            "1M",
             "1h30",
             "18446744073709551615m",
             "99999999999999999999h",
@@ -67,5 +74,6 @@ mod tests {
             assert!(parse(text).is_err(), "{text}");
         }
         assert!(parse_positive("0s").is_err());
+        assert!(parse_positive("500us").is_err());
     }
 }
