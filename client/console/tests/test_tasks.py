@@ -444,6 +444,12 @@ class Tasks(BrowserTest):
         trail = (re.search(r'"actor": "(\w+)".*"task": "retention_(\w+)"', one) for one in trail)
         runs = [" ".join(found.groups()) for found in trail if found]
         self.assertEqual(runs, ["dpo run", "console run"])
+        saved = map(json.dumps, reversed(self.records("--kind", "candor.setting")))
+        saved = (
+            re.search(r'"actor": "(\w+)".*"section": "(retention|schedule)"', s) for s in saved
+        )
+        saves = [" ".join(found.groups()) for found in saved if found]
+        self.assertEqual(saves, ["dpo retention", "dpo schedule", "dpo schedule"])
 
     def restart_after_the_next_run(self, actor: str, expected: str) -> Page:
         """Restarts the console as if it had been down when a run was due."""
