@@ -11,13 +11,14 @@ from pathlib import Path
 
 import candor
 import tomllib
-from support import CANDOR, free_port, stdout_of, wait_until
+from support import CANDOR, free_port, stdout_of, use_directories, wait_until
 
 
 class SettingsFiles(unittest.TestCase):
     def setUp(self):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.ledger = self.folder / "ledger"
+        use_directories(self)
         candor.open(self.ledger).close()
         self.files = self.ledger / "data/console"
         self.files.mkdir(exist_ok=True)
