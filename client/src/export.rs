@@ -20,7 +20,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::record::batch_read::{Access, Wanted};
 use crate::record::content::Purpose;
-use crate::record::packed::reader::{ContentReader, open_key};
+use crate::record::packed::{ContentReader, open_key};
 use crate::record::person::Gap;
 use crate::request::privacy::OpenError;
 use crate::response::trail::AuditTrail;

@@ -90,13 +90,11 @@ mod export;
 mod find;
 mod follower;
 mod hold;
-mod import;
 mod index;
 #[doc(hidden)]
 pub mod internal;
 #[cfg(feature = "page")]
 mod issue;
-mod join;
 mod legacy;
 mod local;
 mod notices;
@@ -115,6 +113,7 @@ mod scope;
 mod source;
 mod transport;
 mod verify;
+mod write;
 
 pub use access::Caller;
 pub use anchor::{AnchorOptions, Anchors, StoredHead, StoredTimestamp};
@@ -133,11 +132,9 @@ pub use erase::ErasureTarget;
 pub use erase::outcome::{
     ErasedValue, Erasure, ErasurePreview, ErasureStatus, Remaining, RemainingReason,
 };
-pub use erase::waiting::{ErasureGuard, WaitingRecord};
 pub use error::{Error, Fault};
 pub use follower::{Diverged, Follower, Poller};
 pub use hold::{HoldChange, WaitingErasure};
-pub use import::{ImportCheck, ImportedFile, RowChange, RowConflict};
 pub use index::{IndexOptions, IndexQuery};
 pub use local::LocalLedger;
 pub use operator::Operator;
@@ -145,8 +142,6 @@ pub use proof::checkpoint::{AsOf, VerifiedCheckpoint};
 pub use proof::misbehaviour::{ContradictingEntry, Misbehaviour};
 pub use proof::unproven::Unproven;
 pub use range::{RangeBoundary, RangeItem, RangeReader};
-pub use record::PreparedRecords;
-pub use record::deduplicate::Deduplicator;
 pub use record::person::Gap;
 pub use record::search::{NextPage, SEARCHED_KINDS, SearchPage};
 pub use request::compute::{ComputeOptions, Recording};
@@ -175,6 +170,10 @@ pub use scope::candidate::{Candidate, CandidateReason, CandidateReview};
 pub use scope::id::{CaseLink, CaseMember, CaseSet};
 pub use source::Source;
 pub use transport::penalty::EndpointPenalty;
+pub use write::erased::{ErasureGuard, WaitingRecord};
+pub use write::known::Deduplicator;
+pub use write::prepare::PreparedRecords;
+pub use write::rows::check::{ImportCheck, ImportedFile, RowChange, RowConflict};
 
 /// The policy that decides which fields of a record are permanent.
 pub use candor_records::record::privacy::PrivacyPolicy;

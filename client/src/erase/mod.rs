@@ -40,7 +40,6 @@ mod shared;
 mod targets;
 pub(crate) mod undecided;
 pub(crate) mod values;
-pub(crate) mod waiting;
 
 /// The scope of an erasure.
 #[derive(Clone, Copy, Debug)]

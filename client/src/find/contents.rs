@@ -19,7 +19,7 @@ use futures::future::try_join_all;
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::batch_read::{Access, Wanted};
-use crate::record::packed::reader::{ContentReader, StoredContent};
+use crate::record::packed::{ContentReader, StoredContent};
 
 /// The cases whose excerpts are read at once. Their reads share the cluster's commits.
 const CONCURRENT_CASES: usize = 64;

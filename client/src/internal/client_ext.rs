@@ -36,12 +36,12 @@ use crate::index::service::IndexProofs;
 use crate::index::wire::{PeriodRequest, PeriodResponse, WireEvents};
 use crate::operator::removals::RemovalProgress;
 use crate::record::flush::FlushProgress;
-use crate::record::packed::reader::ContentReader;
+use crate::record::packed::ContentReader;
 use crate::record::readers::Reader;
 use crate::record::repeats::Precedent;
-use crate::record::stored_form::StoredForm;
 use crate::record::turn::LinkSecret;
 use crate::request::parsed::ParsedRecord;
+use crate::write::stored_form::StoredForm;
 use crate::{
     AnchorOptions, Attested, AuditTrail, Caller, CaseSet, ChangeOptions, Client, ComputeOptions,
     Error, Fields, Gap, HoldChange, IndexOptions, LocalLedger, NewRecord, PreparedRecords,

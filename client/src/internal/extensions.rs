@@ -18,11 +18,11 @@ use candor_records::transcript::Transcript;
 
 #[cfg(feature = "page")]
 use crate::PageError;
-use crate::import::returns::{ExportSurvey, Repetition};
-use crate::record::order::BatchSequence;
-use crate::record::stored_form::StoredForm;
 use crate::request::parsed::ParsedRecord;
 use crate::transport::call::LastFailure;
+use crate::write::order::BatchSequence;
+use crate::write::rows::check::returns::{ExportSurvey, Repetition};
+use crate::write::stored_form::StoredForm;
 use crate::{
     AnchorOptions, Candidate, CandidateReview, CaseSet, Deduplicator, Delivery, ErasureGuard,
     ErasureTarget, Error, Fields, Follower, ImportCheck, ImportedFile, NewRecord, Parameters,

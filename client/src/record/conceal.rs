@@ -79,7 +79,7 @@ pub(crate) fn normalize_fields(kind: &str, mut fields: Object, fold_case: bool) 
 }
 
 /// Describes a record that is not concealed yet.
-pub(super) fn write_requirements(record: &NewRecord) -> WriteRequirements {
+pub(crate) fn write_requirements(record: &NewRecord) -> WriteRequirements {
     let persons = stated_persons(&record.record);
     let key_id = |person: &&str| Some(DeferredPseudonym::parse(person)?.key?.to_owned());
     let is_concealed = |(name, _): (&str, _)| {

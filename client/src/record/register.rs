@@ -84,7 +84,7 @@ impl Client {
 
     /// Returns the state by which to judge some writes. The cached one serves while it allows them
     /// all, so a refusal never rests on an outdated register.
-    pub(super) async fn admit(
+    pub(crate) async fn admit(
         &self,
         needs: &[WriteRequirements],
         deadline: Instant,

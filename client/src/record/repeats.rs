@@ -7,8 +7,8 @@ use candor_records::record::digests::REFERENCES;
 use candor_records::record::privacy::ERASABLE_FIELDS_ROLE;
 use candor_records::record::view::Record;
 
-use super::deduplicate::{ANY_KIND, search_for};
 use super::person::stated_persons;
+use super::search::{ANY_KIND, search_for};
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::record::NewRecord;

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::{name_problem, search_names};
 use candor_ledger::rules::{self, Index};
@@ -50,6 +51,12 @@ pub(crate) const PAGE_SIZE: u32 = 500;
 
 /// Maximum concurrent requests of one search.
 const REQUESTS_MAX: usize = 16;
+
+/// Maximum searches at a time.
+pub(crate) const SEARCHES_MAX: usize = 256;
+
+/// Stands for a kind where the records of all kinds are compared.
+pub(crate) const ANY_KIND: &str = "";
 
 /// Maximum searches in one `BatchFind`.
 const BATCH_MAX: usize = 1_024;
@@ -560,6 +567,27 @@ fn to_wire(search: &Search, page_size: u32) -> wire::FindRequest {
         page_size,
         ..wire::FindRequest::default()
     }
+}
+
+/// Returns the search for the records of one kind about a decision or model.
+pub(crate) fn search_for((subject, kind): &(Subject, String)) -> Search {
+    let mut search = Search {
+        kind: if kind == ANY_KIND {
+            None
+        } else {
+            Some(kind.clone())
+        },
+        ..Search::default()
+    };
+    match subject {
+        Subject::Decision(id) => search.decision = Some(id.clone()),
+        Subject::Model(model) => {
+            search.model = Some(model.name.clone());
+            search.model_version = Some(model.version.clone());
+        }
+        _ => {}
+    }
+    search
 }
 
 pub(crate) fn by_decision(id: String) -> Search {

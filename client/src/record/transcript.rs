@@ -12,7 +12,7 @@ use candor_records::record::view::Record;
 use candor_records::transcript::{self, Builder, Content, Transcript, UNREADABLE_PREFIX, role};
 
 use super::batch_read::{Access, Wanted};
-use super::packed::reader::ContentReader;
+use super::packed::ContentReader;
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::record::KEY_ROLE;

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::record::deduplicate::{SEARCHES_MAX, search_for};
+use crate::record::search::{SEARCHES_MAX, search_for};
 use crate::request::options::ChangeOptions;
 use crate::request::record::{NewRecord, Search};
 use crate::response::recorded::Recorded;

@@ -8,8 +8,8 @@ use candor_ledger::entry::{Model, Subject};
 use candor_ledger::internal::ObjectExt as _;
 use candor_records::record::digests::Keyed;
 
-use super::conceal::{conceal, normalize_fields, write_requirements};
 use crate::client::Client;
+use crate::record::conceal::{conceal, normalize_fields, write_requirements};
 use crate::request::record::{NewContent, NewRecord};
 use crate::transport::register::{TenantState, WriteRequirements};
 

@@ -14,16 +14,13 @@ use futures::future::try_join_all;
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::conceal::{conceal, normalize_fields, normalize_subject};
-use crate::record::search::NextPage;
+use crate::record::search::{ANY_KIND, NextPage, SEARCHES_MAX, search_for};
 use crate::request::key_ring::{KeyError, KeyRing};
 use crate::request::parsed::ParsedRecord;
-use crate::request::record::{NewRecord, Search};
+use crate::request::record::NewRecord;
 
 /// Maximum cached digests. Beyond this, the cache is cleared and the ledger is queried again.
 const KNOWN_MAX: usize = 100_000;
-
-/// Maximum searches at a time.
-pub(crate) const SEARCHES_MAX: usize = 256;
 
 /// The kinds of the records that the gateway makes of telemetry.
 const TELEMETRY_KINDS: [&str; 9] = [
@@ -37,9 +34,6 @@ const TELEMETRY_KINDS: [&str; 9] = [
     "tool_permission",
     "user_prompt",
 ];
-
-/// Stands for a kind where the records of all kinds are compared.
-pub(crate) const ANY_KIND: &str = "";
 
 /// A filter that separates new records from duplicates.
 ///
@@ -384,27 +378,6 @@ fn group_key(record: &NewRecord) -> (Subject, String) {
         && source_digest(&record.record).is_some();
     let kind = if is_telemetry { ANY_KIND } else { &record.kind };
     (record.subject.clone(), kind.to_owned())
-}
-
-/// Returns the search for the records of one kind about a decision or model.
-pub(crate) fn search_for((subject, kind): &(Subject, String)) -> Search {
-    let mut search = Search {
-        kind: if kind == ANY_KIND {
-            None
-        } else {
-            Some(kind.clone())
-        },
-        ..Search::default()
-    };
-    match subject {
-        Subject::Decision(id) => search.decision = Some(id.clone()),
-        Subject::Model(model) => {
-            search.model = Some(model.name.clone());
-            search.model_version = Some(model.version.clone());
-        }
-        _ => {}
-    }
-    search
 }
 
 /// Returns only the record's `source_id`, if it is a digest in the form that no policy changes.

@@ -28,8 +28,6 @@ use crate::scope::id::CaseSet;
 use crate::scope::links::calls::{is_remark, names_of};
 use crate::scope::policy::{Link, Verb};
 
-mod turns;
-
 /// The longest wait for the calls that gateways have answered, and not yet recorded.
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(10);
 

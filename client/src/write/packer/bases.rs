@@ -14,7 +14,7 @@ use candor_ledger::internal::piece::{
 };
 
 use super::diff::{is_extension, shared_runs};
-use crate::record::BYTES_MAX;
+use crate::write::prepare::BYTES_MAX;
 
 /// The number of histories that can alternate in one case, such as those of parallel agents.
 const BRANCHES_MAX: usize = 8;

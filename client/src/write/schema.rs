@@ -72,8 +72,9 @@ impl ParsedRecord {
 #[cfg(feature = "schemas")]
 impl NewRecord {
     fn check_permanent_fields(&self) -> Result<(), FieldError> {
-        let fields = super::conceal::normalize_fields(&self.kind, self.record.clone(), false);
-        let fields = super::conceal::conceal(
+        let fields =
+            crate::record::conceal::normalize_fields(&self.kind, self.record.clone(), false);
+        let fields = crate::record::conceal::conceal(
             self,
             fields,
             None,

@@ -1,7 +1,7 @@
 //! Adds records with packed contents, and remembers them as bases for the next turns.
 //!
 //! A packer builds only on what it has stored itself. So it never reads a content, and what it has
-//! forgotten costs space, not correctness.
+//! forgotten costs space, not correctness. `client/PRIVACY.md` specifies the format.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,15 +19,20 @@ use candor_records::transcript::wire::events::Framing;
 use futures::StreamExt as _;
 use tokio::time::Instant;
 
-use super::bases::{Branches, NewPiece, Sharing};
+use self::bases::{Branches, NewPiece, Sharing};
 use crate::client::Client;
 use crate::error::{Error, Fault};
 use crate::record::conceal::normalize_subject;
-use crate::record::{BYTES_MAX, PackedContents, PreparedRecords};
 use crate::request::options::ChangeOptions;
 use crate::request::parsed::ParsedRecord;
 use crate::request::record::NewRecord;
 use crate::response::recorded::Recorded;
+use crate::write::prepare::{BYTES_MAX, PackedContents, PreparedRecords};
+
+mod bases;
+mod diff;
+#[cfg(test)]
+mod tests;
 
 /// A shorter content is stored as it is.
 const CONTENT_LEN_MIN: usize = 512;

@@ -10,8 +10,8 @@ use candor_ledger::entry::Subject;
 use candor_records::record::schema::{RecordKind, field};
 
 use super::{ImportCheck, ImportedFile, STEP_FIELDS, SeenRecord};
-use crate::record::stored_form::StoredForm;
 use crate::request::record::NewRecord;
+use crate::write::stored_form::StoredForm;
 
 /// Records that differ in one of these are about different events, so neither replaces the other.
 const EVENT_FIELDS: [&str; 5] = [

@@ -13,12 +13,12 @@ use super::case::Facet;
 use super::{ImportCheck, is_follow_up};
 use crate::client::Client;
 use crate::error::Error;
-use crate::join::ambiguity_warning;
-use crate::record::deduplicate::{ANY_KIND, SEARCHES_MAX, search_for};
+use crate::record::search::{ANY_KIND, SEARCHES_MAX, search_for};
 use crate::request::record::NewRecord;
 use crate::response::recorded::Recorded;
 use crate::scope::id::CaseSet;
 use crate::scope::policy::Verb;
+use crate::write::place::chats::ambiguity_warning;
 
 /// The IDs that are remembered, to bound memory.
 const TRACKED_MAX: usize = 100_000;

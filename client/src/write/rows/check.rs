@@ -19,11 +19,11 @@ use candor_records::value::label::Label;
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::conceal::normalize_subject;
-use crate::record::deduplicate::{ANY_KIND, search_for};
 use crate::record::person::stated_persons;
-use crate::record::stored_form::StoredForm;
+use crate::record::search::{ANY_KIND, search_for};
 use crate::request::key_ring::KeyError;
 use crate::request::record::NewRecord;
+use crate::write::stored_form::StoredForm;
 
 mod case;
 mod erased;

@@ -7,12 +7,11 @@ use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::{header, record_v1 as wire};
 
-use super::find_content;
 use crate::client::Client;
 use crate::coalesce::Coalesced;
 use crate::error::Error;
 use crate::proof::unproven::{Unproven, check_equal};
-use crate::record::order::Overlap;
+use crate::record::find_content;
 use crate::request::options::{ChangeOptions, WaitFor, acknowledgement};
 use crate::response::recorded::Recorded;
 use crate::transport::batch::{ItemOutcome, Plan, Round, check_result_count, to_item_outcome};
@@ -23,6 +22,7 @@ use crate::transport::pending::PreparedRecord;
 use crate::transport::queue::Queues;
 use crate::verify::own_entry::verify_own_entry;
 use crate::verify::{tagged, unexpected_operation};
+use crate::write::order::Overlap;
 
 impl Client {
     /// Adds one record, together with those of concurrent callers.

@@ -1,0 +1,4 @@
+//! Decides in which case a new record is stored.
+
+pub(crate) mod chats;
+mod turns;

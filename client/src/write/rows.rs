@@ -1,0 +1,3 @@
+//! Adds the rows of files and data frames.
+
+pub(crate) mod check;
