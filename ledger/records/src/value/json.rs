@@ -17,6 +17,10 @@ mod exact;
 
 pub use exact::{Exact, ExactMembers};
 
+/// The only key of the object in which `serde_json` hands a visitor a fraction, if any crate of the
+/// program turns on its feature `arbitrary_precision`.
+pub const NUMBER_KEY: &str = "$serde_json::private::Number";
+
 /// Parses JSON. Fractions and large integers become decimal text, with every digit. Python's `NaN`
 /// becomes null, and `Infinity` becomes text.
 ///
@@ -107,7 +111,8 @@ fn canonical_with_nulls(value: &Value) -> canonical::Value {
     }
 }
 
-fn canonical_value(value: &Value) -> canonical::Value {
+/// Converts one value of a result of [`parse`] to the ledger's JSON.
+pub fn canonical_value(value: &Value) -> canonical::Value {
     match value {
         Value::Null => canonical::Value::Null,
         Value::Bool(flag) => (*flag).into(),
@@ -258,8 +263,13 @@ impl<'de> Visitor<'de> for UniqueVisitor {
                     escaped(&name)
                 )));
             }
+            // Every number that is in range has become an integer or a text by now.
+            if name == NUMBER_KEY {
+                return Err(A::Error::custom("number out of range"));
+            }
             members.insert(name, value);
         }
+        members.sort_keys();
         Ok(members.into())
     }
 }
