@@ -222,9 +222,10 @@ error_codes! {
     /// The cluster has no node with this ID.
     UnknownNode = "UNKNOWN_NODE", NotFound, false, None,
         "Look up the ID with `candor cluster status`.";
-    /// No request with this ID is in the deduplication window.
+    /// The request with this ID has had no effect, and its deadline has passed. Until a node knows that,
+    /// it answers `OUTCOME_UNKNOWN`.
     UnknownRequest = "UNKNOWN_REQUEST", NotFound, false, None,
-        "Look up the entry by sequence number or subject.";
+        "Send the write again.";
     /// The sealed tree has no such tile yet, or the tile path is invalid.
     UnknownTile = "UNKNOWN_TILE", NotFound, false, None,
         "Get the tree's size from `/checkpoint`.";

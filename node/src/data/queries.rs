@@ -23,6 +23,19 @@ pub(crate) fn request_entry<V: StateView>(
     })
 }
 
+/// Returns whether a request is so old that the deduplication window may have dropped it.
+pub(crate) fn may_have_forgotten<V: StateView>(
+    view: &V,
+    tenant: &str,
+    request_id: RequestId,
+) -> Result<bool, ViewError> {
+    let tenant = tenant.to_owned();
+    Ok(match view.get(&Key::DedupFloor { tenant })? {
+        Some(Record::DedupFloor(window)) => Some(request_id) <= window.floor,
+        _ => false,
+    })
+}
+
 /// Returns the entry that superseded a model, if there is one.
 pub(crate) fn model_superseded_by<V: StateView>(
     view: &V,

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use candor_ledger::entry::Subject;
-use candor_ledger::ids::{RequestId, Seq, TreeSize};
+use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::internal::expiry::{ExpiredSet, Stub, leaf_of};
 use candor_ledger::rules;
 use candor_proto::audit_v1::audit_service_server::AuditService;
@@ -27,7 +27,6 @@ use super::proofs::{hashes, not_sealed};
 use super::reserved::{is_visible, tenant_and_subject};
 use super::{Api, convert, period};
 use crate::api::principal::Right;
-use crate::data::queries;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
@@ -123,7 +122,7 @@ impl<E: Env> Api<E> {
             Some(get_receipt_request::Entry::Seq(seq)) => Seq(seq),
             Some(get_receipt_request::Entry::RequestId(text)) => {
                 self.cluster.require_up_to_date().await?;
-                self.find_request_entry(call, &text)?
+                self.find_request_entry(call, &text).await?
             }
             None => return Err(ApiError::field("entry", "expected `seq` or `request_id`")),
         };
@@ -143,21 +142,6 @@ impl<E: Env> Api<E> {
         Ok(GetReceiptResponse {
             proof: Some(proof),
             checkpoint,
-        })
-    }
-
-    fn find_request_entry(&self, call: &Call, text: &str) -> Result<Seq, ApiError> {
-        let request_id = RequestId::parse(text)
-            .map_err(|error| ApiError::field("request_id", error.to_string()))?;
-        let tenant = call.principal.tenant.clone();
-        let actor = call.principal.actor.clone();
-        let view = self.ledger.state.read();
-        let found = queries::request_entry(&*view, &tenant, request_id, &actor)?;
-        found.ok_or_else(|| {
-            ApiError::new(
-                ErrorCode::UnknownRequest,
-                "you made no state-changing request with this ID",
-            )
         })
     }
 

@@ -41,6 +41,7 @@ mod policy;
 mod proofs;
 mod quotas;
 mod records;
+mod request_lookup;
 mod reserved;
 mod response_room;
 mod results;
