@@ -24,7 +24,7 @@ pub use candor_schemas::{check, check_text, compile_schemas};
 pub use import::legacy::imported_fields as legacy_fields;
 pub use import::mapping::{
     Alternatives, Ambiguity, Columns, FrameMapper, FrameRow, MappedRecord, MappedRow, Mapper,
-    Mapping, PRESETS, Source, apply_aliases,
+    Mapping, PRESETS, Source, apply_aliases, is_about_a_call,
 };
 pub use record::fields::{
     column_field, is_known_kind, is_subject_column, is_time_column, unknown_kind_warning,

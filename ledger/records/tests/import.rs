@@ -667,3 +667,96 @@ fn a_short_row_is_rejected_if_its_values_have_shifted_or_the_file_ends_in_it() {
         assert!(results[1..].iter().all(Value::is_object), "{results:?}");
     }
 }
+
+#[test]
+fn a_short_row_is_rejected_if_its_texts_look_like_those_of_later_columns() {
+    let loans = "id,customer_id,prediction,surname,remark\n\
+                 a-1,c-881,approved,Talbot,none given\n\
+                 a-2,c-204,approved,Wren,called twice\n";
+    let reasons = "id,prediction,reason\na-1,declined,debts\na-2,declined,age\n";
+    let labels = "id,prediction,surname\na-1,Approved,Talbot\na-2,Approved,Wren\n";
+    for (complete, row, is_shifted) in [
+        (loans, "a-3,declined,Quill,called twice", true),
+        (loans, "a-3,c-9,Quill,called", true),
+        (loans, "a-3,c-9,Quill", true),
+        (loans, "a-3,c-9,declined,Quill", false),
+        (loans, "a-3,c-9,declined,de Vries", false),
+        (loans, "a-3,c-9,manual review,Quill", false),
+        (reasons, "a-3,approved", false),
+        (labels, "a-3,Quill", true),
+        (labels, "a-3,Declined", false),
+    ] {
+        let ids = column(&format!("{complete}{row}\n"), "", "id");
+        assert_eq!(ids[2] != "a-3", is_shifted, "{row}: {ids}");
+    }
+}
+
+#[test]
+fn a_column_decision_that_repeats_beside_a_unique_id_is_ambiguous() {
+    let questions = |text: &str, mapping: &str| {
+        let (mapper, _) = scan(text, &Mapping::parse(mapping).unwrap()).unwrap();
+        let problems = mapper.ambiguities().into_iter().map(|it| it.problem);
+        problems.collect::<Vec<_>>()
+    };
+    let parcels = "predictionId,model,decision\np-1,m,KEEP\np-2,m,SEND\np-3,m,SEND\np-3,m,SEND\n";
+
+    let [problem] = &questions(parcels, "")[..] else {
+        panic!("one question is expected");
+    };
+    assert!(problem.contains("`decision`") && problem.contains("`predictionId`"));
+
+    let chosen = "map = { decision = 'predictionId' }";
+    assert_eq!(questions(parcels, chosen), [""; 0]);
+    assert_eq!(column(parcels, chosen, "prediction")[0], "KEEP");
+
+    // The calls of one case share its ID, and so does a row that is exported twice.
+    assert_eq!(questions(parcels, "kind = 'inference'"), [""; 0]);
+    let twice = "trace_id,model,decision\nt-1,m,loan-1\nt-2,m,loan-2\nt-2,m,loan-2\n";
+    assert_eq!(questions(twice, ""), [""; 0]);
+}
+
+#[test]
+fn a_log_of_calls_gives_its_failures_and_tokens_under_their_usual_names() {
+    let read = |members: &str| {
+        let line = format!(r#"{{"id": "a-1", "model": "m", {members}}}"#);
+        let call = import(line, "kind = 'inference'").unwrap().remove(0);
+        json!([
+            call["status"],
+            call["tokens"]["input"],
+            call["tokens"]["output"]
+        ])
+    };
+    for (members, expected) in [
+        (r#""status": 500"#, json!(["error", null, null])),
+        (
+            r#""status": "504 Gateway Timeout""#,
+            json!(["timeout", null, null]),
+        ),
+        (
+            r#""statusCode": 200, "success": false"#,
+            json!(["error", null, null]),
+        ),
+        (
+            r#""success": "True", "tokens_in": 7, "tokens_out": "2""#,
+            json!(["ok", 7, 2]),
+        ),
+        (
+            r#""status": "ok", "finish_reason": "SAFETY""#,
+            json!(["refused", null, null]),
+        ),
+        (
+            r#""usage": {"prompt_tokens": 7, "completion_tokens": 2}"#,
+            json!([null, 7, 2]),
+        ),
+        (
+            r#""usage": {"input_tokens": 7, "cache_read_input_tokens": 90}"#,
+            json!([null, 97, null]),
+        ),
+        (
+            r#""status": "pondering", "input": 7, "max_tokens": 9"#,
+            json!([null, null, null]),
+        ),
+    ] {
+        assert_eq!(read(members), expected, "{members}");
+    }
+}

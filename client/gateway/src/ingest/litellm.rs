@@ -67,16 +67,13 @@ fn convert_call(call: &Map<String, Value>, store_content: bool) -> PendingRecord
     };
 
     let occurred = text("startTime").and_then(|time| parse_timestamp(&time).ok());
-    let failed = text("status").is_some_and(|status| status != "success");
+    let status = status_of(call);
     let request = text("messages");
     let response = text("response");
     let payload = Value::Object(call.clone()).to_string();
     let id = digest(&payload);
-    let error_type = if failed {
-        nested("error_information", "/error_class")
-    } else {
-        None
-    };
+    let error_type =
+        nested("error_information", "/error_class").filter(|_| status != Some(Status::Ok));
 
     let mut record = non_null_fields(record_fields! {
         API_KEY_ID: metadata("user_api_key_hash"),
@@ -100,7 +97,7 @@ fn convert_call(call: &Map<String, Value>, store_content: bool) -> PendingRecord
         RESPONSE_ID: text("id"),
         SOURCE: "litellm",
         SOURCE_ID: id,
-        STATUS: if failed { Status::Error.name() } else { Status::Ok.name() },
+        STATUS: status.map(Status::name),
         TRACE_ID: text("trace_id"),
         WORKFLOW: text("model_group"),
     });
@@ -117,6 +114,22 @@ fn convert_call(call: &Map<String, Value>, store_content: bool) -> PendingRecord
         kind: RecordKind::Inference.to_string(),
         record: Value::Object(record).to_string(),
         contents,
+    }
+}
+
+/// `LiteLLM` calls it a success if the provider has responded, whatever the finish reason says.
+fn status_of(call: &Map<String, Value>) -> Option<Status> {
+    let choices = call
+        .get("response")
+        .and_then(|response| response.get("choices")?.as_array());
+    let reasons = choices
+        .into_iter()
+        .flatten()
+        .filter_map(|choice| choice.get("finish_reason")?.as_str());
+
+    match Status::of_finish_reasons(reasons) {
+        Some((failure, _)) => Some(failure),
+        None => Status::read(call.get("status")?),
     }
 }
 

@@ -131,11 +131,13 @@ fn convert_line(
         given.insert("decision".to_owned(), Exact::Text(subject));
     }
 
-    let mut kind = if is_record { "decision" } else { "log" };
-    if call_line::is_call(&line) {
-        kind = "inference";
-        call_line::translate(&mut given);
-    }
+    let kind = if call_line::is_call(&line) {
+        "inference"
+    } else if is_record {
+        "decision"
+    } else {
+        "log"
+    };
     match map_line(given, kind, &id) {
         Ok((record, notes)) => {
             let parsed = ParsedRecord::from_public(&record, policy);

@@ -77,8 +77,9 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
     use candor_ledger::time::Micros;
 
+    use candor_records::record::usage::TokenUsage;
+
     use super::*;
-    use crate::price::TokenUsage;
 
     const MILLION_IN: Usage<'static> = Usage {
         provider: None,

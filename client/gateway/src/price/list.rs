@@ -13,7 +13,7 @@ const PROVIDERS: [(&[&str], &str); 8] = [
     (&["anthropic"], "anthropic anthropic.messages api.anthropic.com"),
     (&["aws"], "aws amazon-bedrock aws.bedrock bedrock bedrock-runtime.*.amazonaws.com"),
     (&["azure", "openai", "anthropic"], "azure azure.ai.openai azure.chat azure.embeddings azure.responses *.openai.azure.com *.cognitiveservices.azure.com *.services.ai.azure.com"),
-    (&["google", "anthropic"], "google google.generative-ai google.vertex.chat vertex.anthropic.messages gcp.gemini gcp.gen_ai gcp.vertex_ai generativelanguage.googleapis.com *aiplatform.googleapis.com"),
+    (&["google", "anthropic"], "google gemini vertex_ai google.generative-ai google.vertex.chat vertex.anthropic.messages gcp.gemini gcp.gen_ai gcp.vertex_ai generativelanguage.googleapis.com *aiplatform.googleapis.com"),
     (&["groq"], "groq groq.chat api.groq.com"),
     (&["mistral"], "mistral mistral.chat mistral_ai mistralai api.mistral.ai"),
     (&["openai"], "openai openai.chat openai.embedding openai.responses api.openai.com *.api.openai.com"),

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use candor_records::record::usage::TokenUsage;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error as _};
 
@@ -11,7 +12,7 @@ mod list;
 mod usage;
 
 pub(crate) use list::is_provider;
-pub(crate) use usage::{TokenUsage, Usage};
+pub(crate) use usage::Usage;
 
 /// A `[[prices]]` table of the configuration: the prices of a million tokens of one model.
 #[derive(Clone, Debug, Deserialize)]

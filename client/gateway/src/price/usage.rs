@@ -1,75 +1,9 @@
-//! The token usage of a call.
+//! What the cost of a call depends on.
 
 use candor_ledger::time::Micros;
-use serde_json::{Map, Value, json};
+use candor_records::record::usage::TokenUsage;
 
 use super::Money;
-use crate::json::non_null_fields;
-
-/// The token counts of one call, as reported by the provider.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct TokenUsage {
-    /// All input tokens, including those read from or written to the provider's prompt cache.
-    pub(crate) input: Option<u64>,
-    /// All output tokens, including those spent on reasoning.
-    pub(crate) output: Option<u64>,
-    /// Input tokens read from the provider's prompt cache.
-    pub(crate) provider_cached: Option<u64>,
-    /// Input tokens written to the provider's prompt cache.
-    pub(crate) cache_written: Option<u64>,
-    /// The part of `cache_written` that the provider retains for an hour.
-    pub(crate) cache_written_1h: Option<u64>,
-    /// Output tokens spent on hidden reasoning.
-    pub(crate) reasoning: Option<u64>,
-}
-
-impl TokenUsage {
-    /// Adds the tokens that a provider bills, but counts in neither its input nor its output.
-    /// `total` is the provider's own sum.
-    pub(crate) fn reconciled(mut self, total: Option<u64>) -> Self {
-        let input = self.input.unwrap_or(0);
-        let output = self.output.unwrap_or(0);
-        let reasoning = self.reasoning.unwrap_or(0);
-        let cached = self
-            .provider_cached
-            .unwrap_or(0)
-            .saturating_add(self.cache_written.unwrap_or(0));
-
-        let surplus = match total {
-            Some(total) => total.saturating_sub(input).saturating_sub(output),
-            None if reasoning > output => reasoning,
-            None => 0,
-        };
-        if surplus == 0 {
-            return self;
-        }
-
-        match (self.input, self.output) {
-            // An embedding may have nothing but the total.
-            (None, None) if total.is_some() => self.input = total,
-            // The provider left the cached tokens out of its input.
-            (Some(_), _) if surplus == cached && surplus != reasoning => {
-                self.input = Some(input + surplus);
-            }
-            // Reasoning, whether the provider names it or not.
-            (Some(_), _) => self.output = Some(output.saturating_add(surplus)),
-            (None, _) => (),
-        }
-        self
-    }
-
-    /// Returns the field `tokens` of a record.
-    pub(crate) fn to_json(self) -> Map<String, Value> {
-        non_null_fields(json!({
-            "cache_written": self.cache_written,
-            "cache_written_1h": self.cache_written_1h,
-            "input": self.input,
-            "output": self.output,
-            "provider_cached": self.provider_cached,
-            "reasoning": self.reasoning,
-        }))
-    }
-}
 
 /// Everything that decides the cost of a call.
 #[derive(Clone, Copy, Debug, Default)]
@@ -138,32 +72,4 @@ fn without_version(mut name: &str) -> &str {
         name = rest;
     }
     name
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn tokens_outside_the_input_and_output_are_counted_once() {
-        for (output, reasoning, cached, total, expected) in [
-            (910, Some(900), None, Some(1_000), (90, 910)),
-            (10, Some(900), None, Some(1_000), (90, 910)),
-            (10, Some(900), None, None, (90, 910)),
-            (10, Some(5), None, None, (90, 10)),
-            (10, None, None, Some(1_000), (90, 910)),
-            (10, None, Some(900), Some(1_000), (990, 10)),
-            (10, None, None, Some(7), (90, 10)),
-        ] {
-            let tokens = TokenUsage {
-                input: Some(90),
-                output: Some(output),
-                provider_cached: cached,
-                reasoning,
-                ..TokenUsage::default()
-            };
-            let tokens = tokens.reconciled(total);
-            assert_eq!(tokens.input.zip(tokens.output), Some(expected));
-        }
-    }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::http::{HeaderMap, HeaderName, StatusCode};
+use candor_records::record::usage::TokenUsage;
 use candor_records::transcript::wire::deltas::{Format, ItemEvent};
 use candor_records::transcript::wire::message::{Call, Reply};
 use serde_json::{Value, json};
@@ -15,7 +16,6 @@ use super::provider::{Provider, RequestFacts, ResponseFormat, bearer, error_type
 use super::repeatable::{check_parts, check_settings, is_greedy};
 use super::response::{Output, ParsedResponse, Progress, Share};
 use super::tools::ToolCall;
-use crate::price::TokenUsage;
 
 /// The types of content blocks that a cacheable request may have.
 const INPUT_BLOCKS: [&str; 8] = [

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use candor_records::record::usage::is_media;
 use serde_json::Value;
 
 use super::fields::{Fields as _, record_name};
@@ -38,11 +39,7 @@ pub(crate) struct Billing {
 impl Billing {
     /// Checks whether some tokens are of audio, images or video.
     pub(crate) fn has_media(&self) -> bool {
-        let kinds = ["audio", "image", "video"];
-        self.figures
-            .keys()
-            .map(|name| name.to_ascii_lowercase())
-            .any(|name| kinds.iter().any(|kind| name.contains(kind)))
+        self.figures.keys().any(|name| is_media(name))
     }
 
     /// Returns the input tokens that the provider caches for twelve hours.

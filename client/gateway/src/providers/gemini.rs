@@ -2,6 +2,7 @@
 
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use candor_records::record::schema::Status;
+use candor_records::record::usage::TokenUsage;
 use candor_records::transcript::wire::message::{Call, Reply};
 use serde_json::{Value, json};
 
@@ -16,7 +17,6 @@ use super::repeatable::{
 };
 use super::response::{CONTENT_FILTER, Output, ParsedResponse};
 use super::tools::{ToolCall, ToolResult};
-use crate::price::TokenUsage;
 
 /// The members that the parts of a cacheable request may have.
 const INPUT_MEMBERS: [&str; 8] = [

@@ -2,6 +2,7 @@
 //!
 //! Responses are not cached, because Google stores interactions for later requests to continue.
 
+use candor_records::record::usage::TokenUsage;
 use candor_records::transcript::wire::deltas::{Change, Format, ItemEvent};
 use candor_records::transcript::wire::message::{Call, Reply};
 use serde_json::{Value, json};
@@ -11,7 +12,6 @@ use super::history::History;
 use super::provider::RequestFacts;
 use super::response::{CONTENT_FILTER, Output, ParsedResponse};
 use super::tools::{ToolCall, ToolResult};
-use crate::price::TokenUsage;
 
 pub(super) fn read_request(body: &Value) -> RequestFacts {
     let mut history = History::default();

@@ -2,6 +2,7 @@
 
 use axum::http::{Method, StatusCode};
 use candor_ledger::time::Micros;
+use candor_records::record::usage::TokenUsage;
 use serde_json::Value;
 
 use super::anthropic::Anthropic;
@@ -13,7 +14,6 @@ use super::openai::OpenAi;
 use super::provider::Provider;
 use super::response::{Ending, ParsedResponse};
 use crate::events::{EventSplitter, Framing};
-use crate::price::TokenUsage;
 
 /// The most requests that a provider takes in one batch.
 const RESULTS_MAX: usize = 100_000;

@@ -40,7 +40,7 @@ pub(crate) use jobs::{JobResult, JobResults};
 pub(crate) use output_schema::is_validation_result;
 pub(crate) use repeatable::CACHE_OFF;
 pub(crate) use request::ParsedRequest;
-pub(crate) use response::{CONTENT_FILTER, Ending, ParsedResponse, is_refusal};
+pub(crate) use response::{CONTENT_FILTER, Ending, ParsedResponse};
 pub(crate) use session::{is_label_header, remove_session_headers};
 pub(crate) use stream::{Frame, StreamParser};
 pub(crate) use tools::{ToolResult, arguments_digest};

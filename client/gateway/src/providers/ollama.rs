@@ -1,6 +1,7 @@
 //! Ollama's native API. Its `/v1` routes are `OpenAI`'s.
 
 use axum::http::{HeaderMap, StatusCode};
+use candor_records::record::usage::TokenUsage;
 use candor_records::transcript::wire::message::{Call, listed_calls};
 use serde_json::{Value, json};
 
@@ -14,7 +15,6 @@ use super::repeatable::{
 };
 use super::response::{Output, ParsedResponse};
 use super::tools::ToolCall;
-use crate::price::TokenUsage;
 
 /// The members that the message of a cacheable response may have.
 const HARMLESS_MEMBERS: [&str; 4] = ["content", "role", "thinking", "tool_calls"];

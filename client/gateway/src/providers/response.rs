@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use candor_records::record::ending::FinishKind;
+use candor_records::record::usage::TokenUsage;
 use candor_records::transcript::wire::deltas::{Change, ItemEvent};
 use serde_json::Value;
 
@@ -9,7 +11,6 @@ use super::billing::Billing;
 use super::fields::{Fields as _, record_name};
 use super::history::ModelOutput;
 use super::tools::{DerivedIds, MAX_TOOL_CALLS, ToolCall, ToolResult};
-use crate::price::TokenUsage;
 
 /// The error type of a response that the provider blocked or the model refused.
 pub(crate) const CONTENT_FILTER: &str = "content_filter";
@@ -122,80 +123,6 @@ pub(super) enum Output {
 struct Choice {
     finish_reason: Option<String>,
     text: String,
-}
-
-/// The meaning of a finish reason.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum FinishKind {
-    Natural,
-    /// The response is valid, but not the model's whole output.
-    Limit,
-    Refusal,
-    Error,
-    Unknown,
-}
-
-/// Whether a finish reason means that the provider blocked the response, or the model refused.
-pub(crate) fn is_refusal(finish_reason: &str) -> bool {
-    FinishKind::from_reason(finish_reason) == FinishKind::Refusal
-}
-
-impl FinishKind {
-    /// Classifies the reasons of all providers together, because proxies pass them on untranslated.
-    fn from_reason(reason: &str) -> Self {
-        match reason.to_ascii_lowercase().as_str() {
-            "complete" | "completed" | "end_turn" | "finish" | "eos" | "eos_token"
-            | "function_call" | "requires_action" | "stop" | "stop_sequence" | "tool_calls"
-            | "tool_use" => Self::Natural,
-            "compaction"
-            | "continuation"
-            | "length"
-            | "load"
-            | "max_messages"
-            | "max_output_tokens"
-            | "max_tokens"
-            | "model_context_window_exceeded"
-            | "model_length"
-            | "pause_turn"
-            | "reasoning_deadline_exceeded"
-            | "repetition"
-            | "requires_continuation"
-            | "server_timeout"
-            | "unload" => Self::Limit,
-            "blocklist"
-            | "content-filter"
-            | "content_filter"
-            | "content_filtered"
-            | "error_toxic"
-            | "escalation"
-            | "guardrail_intervened"
-            | "image_prohibited_content"
-            | "image_recitation"
-            | "image_safety"
-            | "language"
-            | "model_armor"
-            | "prohibited_content"
-            | "pup_limited_disabled"
-            | "recitation"
-            | "refusal"
-            | "safety"
-            | "spii" => Self::Refusal,
-            "error"
-            | "failed"
-            | "image_other"
-            | "malformed_function_call"
-            | "malformed_model_output"
-            | "malformed_response"
-            | "malformed_tool_use"
-            | "missing_thought_signature"
-            | "no_image"
-            | "other"
-            | "schema_enforcement_failed"
-            | "too_many_tool_calls"
-            | "unexpected_tool_call" => Self::Error,
-            _ => Self::Unknown,
-        }
-    }
 }
 
 impl ParsedResponse {

@@ -10,6 +10,8 @@ use candor_client::Provenance;
 use candor_client::internal::ClientExt as _;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::time::Micros;
+use candor_records::record::schema;
+use candor_records::record::usage::TokenUsage;
 use candor_runtime::now;
 use serde_json::{Map, Value, json};
 use tokio::sync::OwnedSemaphorePermit;
@@ -21,7 +23,6 @@ use crate::config::CacheSessions;
 use crate::credentials::{credentials, is_candor_token};
 use crate::gateway::Gateway;
 use crate::headers::parse_persons;
-use crate::price::TokenUsage;
 use crate::providers::{
     Api, CACHE_OFF, CONTENT_FILTER, Ending, JobResults, ParsedRequest, ParsedResponse,
 };
@@ -109,6 +110,7 @@ pub(super) enum CacheStatus {
 pub(super) enum Status {
     Ok,
     Error,
+    Timeout,
     Refused,
     /// The response arrived, but the gateway does not know its format.
     Unknown,
@@ -149,16 +151,25 @@ impl CacheStatus {
 impl Status {
     /// Checks whether the provider itself reported a failure.
     pub(super) fn is_failure(self) -> bool {
-        matches!(self, Self::Error | Self::Refused)
+        matches!(self, Self::Error | Self::Refused | Self::Timeout)
     }
 
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Ok => "ok",
             Self::Error => "error",
+            Self::Timeout => "timeout",
             Self::Refused => "refused",
             Self::Unknown => "unknown",
             Self::Incomplete => "incomplete",
+        }
+    }
+
+    /// Returns the status of a call that has failed with this response.
+    fn of_failure(code: StatusCode) -> Self {
+        match schema::Status::of_http(code.as_u16()) {
+            Some(schema::Status::Timeout) => Self::Timeout,
+            _ => Self::Error,
         }
     }
 
@@ -364,7 +375,7 @@ impl Outcome {
     /// Describes a call that failed before the provider's response began.
     pub(super) fn failed(api_error: &ApiError) -> Self {
         Self {
-            status: Status::Error,
+            status: Status::of_failure(api_error.code.status()),
             error_type: Some(api_error.code.as_str().to_owned()),
             http_status: Some(api_error.code.status()),
             ..Self::default()
@@ -385,8 +396,10 @@ impl Outcome {
 
         let is_success = self.http_status.is_some_and(|status| status.is_success());
         (self.status, self.error_type) = Status::from_ending(self.parsed.ending(), is_success);
-        if self.status == Status::Ok && !api.is_known() {
-            self.status = Status::Unknown;
+        match (self.status, self.http_status) {
+            (Status::Ok, _) if !api.is_known() => self.status = Status::Unknown,
+            (Status::Error, Some(code)) => self.status = Status::of_failure(code),
+            _ => {}
         }
     }
 

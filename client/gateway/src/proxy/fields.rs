@@ -9,6 +9,7 @@ use candor_records::case::model_identity::ModelIdentity;
 use candor_records::record::persons;
 use candor_records::record::privacy::encode_name;
 use candor_records::record::schema::{CaptureMethod, field};
+use candor_records::record::usage::TokenUsage;
 use serde_json::{Map, Value};
 
 use crate::copies::marks;
@@ -16,7 +17,7 @@ use crate::credentials::is_candor_token;
 use crate::gateway::Gateway;
 use crate::headers::header_text;
 use crate::json::{non_null_fields, record_fields};
-use crate::price::{Money, PriceRule, TokenUsage, Usage};
+use crate::price::{Money, PriceRule, Usage};
 use crate::providers::{Billing, ParsedResponse, record_name};
 use crate::proxy::call::{Call, Outcome};
 
@@ -307,10 +308,10 @@ impl Call {
     }
 
     /// Builds the metadata to store with the cached response.
-    pub(super) fn cache_metadata(&self, outcome: &Outcome) -> Metadata {
+    pub(super) fn cache_metadata(&self, gateway: &Gateway, outcome: &Outcome) -> Metadata {
         let tokens = outcome.parsed.tokens;
         Metadata {
-            decision: Some(self.trace.decision.clone()),
+            decision: Some(gateway.client.storable_id(&self.trace.decision)),
             input_tokens: tokens.input,
             latency_ms: Some(millis(self.started.elapsed())),
             output_tokens: tokens.output,

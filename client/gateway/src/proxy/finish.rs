@@ -297,7 +297,7 @@ impl Call {
         }
 
         Some(NewResponse {
-            metadata: self.cache_metadata(&outcome),
+            metadata: self.cache_metadata(gateway, &outcome),
             owner: self.origin(gateway).owner(),
             occurred: self.occurred,
             same_words: Vec::new(),

@@ -221,8 +221,20 @@ impl<'e> Case<'e> {
         self.records_of(RecordKind::Outcome).next_back()
     }
 
-    /// Returns the latest true result that an outcome states.
+    /// Returns the outcome that states the true result: of several, the latest by its date.
+    pub fn true_outcome(&self) -> Option<Record<'e>> {
+        self.records_of(RecordKind::Outcome)
+            .filter(|outcome| outcome.get(field::TRUTH).is_some())
+            .max_by_key(|outcome| outcome.occurred())
+    }
+
+    /// Returns the true result.
     pub fn truth(&self) -> Option<Label<'e>> {
+        self.true_outcome()?.get(field::TRUTH)
+    }
+
+    /// Returns the true result that was recorded last, as reports up to layout 6 count it.
+    pub fn last_recorded_truth(&self) -> Option<Label<'e>> {
         self.records_of(RecordKind::Outcome)
             .rev()
             .find_map(|outcome| outcome.get(field::TRUTH))

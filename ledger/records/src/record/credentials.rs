@@ -1,4 +1,4 @@
-//! Finds credentials in JSON, for the SDK's warnings, for exports and for the gateway. Unstable.
+//! Finds credentials in JSON, for the SDK, for exports and for the gateway. Unstable.
 //!
 //! It reads bytes, not a parsed value, so that everything else is stored as it was sent. That also
 //! covers streams, lines of JSON, and a body that was cut off.
@@ -14,6 +14,10 @@ use memchr::{memchr3, memmem};
 
 /// Takes the place of a credential.
 pub(crate) const PLACEHOLDER: &str = "[credential removed]";
+
+/// The warning that a record has got the placeholder.
+pub const REPLACED: &str = "a field or the input has a credential, which is replaced with a \
+    placeholder: leave it out, or give the field another name if it is none";
 
 /// The members that lead to a credential, apart from lists. `*` is any member, and `$` the top.
 /// Names compare without case and underscores, since several APIs accept both spellings.
@@ -82,14 +86,16 @@ const VAGUE_NAMES: [&str; 7] = [
     "token",
 ];
 
+const FLAGS: [&str; 8] = ["0", "1", "false", "n", "no", "true", "y", "yes"];
+
 const TOKEN_LEN_MIN: usize = 12;
 
 /// How sure it is that a value is a credential.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Certainty {
-    /// It is worth a warning.
+    /// An export warns of it, and a logger does not store it.
     Possible,
-    /// Its name or its form says so. A person's report leaves it out.
+    /// Its name or its form says so. No record's fields have it.
     Likely,
     /// A provider takes it for one. A gateway does not store it.
     Certain,
@@ -119,6 +125,16 @@ pub fn mask_from(bytes: &[u8], least: Certainty) -> Cow<'_, [u8]> {
     }
     masked.extend(bytes.get(copied..).unwrap_or_default());
     Cow::Owned(masked)
+}
+
+/// Like [`mask`], for a program's own data, in which only a member's name or its form tells.
+pub fn mask_in_data(bytes: &[u8]) -> Cow<'_, [u8]> {
+    mask_from(bytes, Certainty::Likely)
+}
+
+/// Returns whether [`mask_in_data`] replaces a member with this name and value.
+pub(crate) fn is_likely(name: &str, value: &str) -> bool {
+    in_member(name.as_bytes(), value.as_bytes()) >= Some(Certainty::Likely)
 }
 
 #[cfg(test)]
@@ -152,32 +168,24 @@ pub fn warning_for_person(contents: &Contents) -> Option<String> {
     ))
 }
 
-/// Returns how sure it is that a member has a credential, with words for it that are safe to log.
-pub fn in_member(name: &[u8], value: &[u8]) -> Option<(Certainty, &'static str)> {
+/// Returns how sure it is that a member has a credential.
+pub fn in_member(name: &[u8], value: &[u8]) -> Option<Certainty> {
     let is_placeholder = value.iter().all(|byte| *byte == b'*')
         || value == PLACEHOLDER.as_bytes()
         || (value.starts_with(b"<") && value.ends_with(b">"));
-    if is_placeholder {
+    // As in `changed_password`. The cells of a table are all texts.
+    let is_flag = FLAGS
+        .iter()
+        .any(|flag| flag.as_bytes().eq_ignore_ascii_case(value));
+    if is_placeholder || is_flag {
         return None;
     }
 
-    let ending = |endings: &[&'static str]| {
-        endings
-            .iter()
-            .copied()
-            .find(|known| ends_with_words(name, known))
-    };
-    if let Some(known) = ending(&NAMES) {
-        return Some((Certainty::Likely, known));
+    let ends_in = |endings: &[&str]| endings.iter().any(|known| ends_with_words(name, known));
+    if ends_in(&NAMES) || has_form_of_credential(value) {
+        return Some(Certainty::Likely);
     }
-    let hint = ending(&VAGUE_NAMES);
-    if has_form_of_credential(value) {
-        return Some((Certainty::Likely, hint.unwrap_or_default()));
-    }
-    if value.len() < TOKEN_LEN_MIN {
-        return None;
-    }
-    Some((Certainty::Possible, hint?))
+    (value.len() >= TOKEN_LEN_MIN && ends_in(&VAGUE_NAMES)).then_some(Certainty::Possible)
 }
 
 /// Whether a name ends in these words, in any of the usual spellings: `db_password`, `X-Api-Key`.
@@ -205,8 +213,11 @@ fn has_form_of_credential(value: &[u8]) -> bool {
     };
     let is_private_key =
         value.starts_with(b"-----BEGIN ") && memmem::find(value, b"PRIVATE KEY").is_some();
+    // A key has a long random part, which `sk-learn-random-forest` and `sk-SK-ViktoriaNeural` lack.
+    let is_random =
+        |part: &[u8]| part.len() >= 16 || (part.len() >= 8 && part.iter().any(u8::is_ascii_digit));
     is_token(b"Bearer ", 8)
-        || is_token(b"sk-", TOKEN_LEN_MIN)
+        || (is_token(b"sk-", TOKEN_LEN_MIN) && value.split(|byte| *byte == b'-').any(is_random))
         || is_private_key
         || is_address_with_password(value)
 }
@@ -294,7 +305,7 @@ fn is_credential(path: &[&[u8]], text: &[u8], least: Certainty) -> bool {
     // A model's own tokens are listed with their probabilities.
     let is_listed_token = || path.iter().any(|name| name.starts_with(b"logprobs"));
     least < Certainty::Certain
-        && matches!(path, [_, .., name] if in_member(name, text).is_some_and(|(certainty, _)| certainty >= least))
+        && matches!(path, [_, .., name] if in_member(name, text) >= Some(least))
         && !is_listed_token()
 }
 

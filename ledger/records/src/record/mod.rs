@@ -3,6 +3,7 @@
 pub mod action;
 pub mod credentials;
 pub mod digests;
+pub mod ending;
 pub(crate) mod fields;
 pub mod layout;
 pub(crate) mod lifecycle;
@@ -23,5 +24,6 @@ pub mod turn;
 pub mod typed;
 #[cfg(all(test, feature = "check"))]
 mod typescript;
+pub mod usage;
 pub mod view;
 pub mod warnings;

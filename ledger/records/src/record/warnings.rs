@@ -1,10 +1,12 @@
 //! Warnings about records that are valid, but probably not what their author meant.
 
-use candor_ledger::entry::Subject;
+use std::sync::LazyLock;
+
 use candor_ledger::escape::escaped;
 
 use crate::record::fields::{self, FieldType, NAMES, fold_name};
-use crate::record::personal::{is_personal_name, is_personal_text};
+use crate::record::personal::is_personal_name;
+use crate::record::persons;
 use crate::schemas::schema_of;
 
 /// The words by which a warning or a mapper's note says that a time had no offset.
@@ -27,7 +29,8 @@ pub struct Warning {
 }
 
 impl Warning {
-    pub(crate) fn new(text: impl Into<String>) -> Self {
+    /// Creates a warning that names no permanent field.
+    pub fn new(text: impl Into<String>) -> Self {
         Self {
             text: text.into(),
             permanent_field: None,
@@ -42,18 +45,26 @@ impl Warning {
     }
 }
 
-/// Warns of a decision ID that identifies a person. The text does not repeat the ID, because
-/// warnings end up in logs.
-pub fn about_subject(subject: &Subject) -> Option<String> {
-    matches!(subject, Subject::Decision(id) if is_personal_text(id)).then(|| {
-        "the decision ID looks like an e-mail address or other personal data. An ID stays in the \
-         ledger permanently, in plain text, and no erasure removes it: use a case number, and name \
-         the person in the field `person`"
-            .to_owned()
-    })
+/// Returns whether a name is one typo from one that stands for `person`, as `custmer_id` is.
+pub fn is_misspelt_person(kind: &str, schema: &str, name: &str) -> bool {
+    // Every record without a person is tested, so the few names of that field come first.
+    static PERSON_NAMES: LazyLock<Vec<&str>> = LazyLock::new(|| {
+        let names = NAMES
+            .iter()
+            .filter(|(_, found)| found.field == persons::FIELD);
+        names.map(|(name, _)| name.as_str()).collect()
+    });
+
+    let folded = fold_name(name);
+    PERSON_NAMES
+        .iter()
+        .any(|known| is_one_typo_apart(&folded, known))
+        && schema == schema_of(kind)
+        && intended_field(kind, name) == Some(persons::FIELD)
 }
 
-/// Warns of each name that is one typo from a field that the record does not have.
+/// Warns of each name that is one typo from a field that the record does not have. A
+/// [misspelt person](is_misspelt_person) gets more than a warning.
 pub fn about_fields(kind: &str, schema: &str, names: &[&str]) -> Vec<String> {
     if schema != schema_of(kind) {
         return Vec::new();
@@ -66,7 +77,8 @@ pub fn about_fields(kind: &str, schema: &str, names: &[&str]) -> Vec<String> {
             .any(|found| found.field == field && !found.is_loose)
     };
     let warning = |name: &&str| {
-        let field = intended_field(kind, name).filter(|field| !is_given(field))?;
+        let field = intended_field(kind, name)
+            .filter(|field| *field != persons::FIELD && !is_given(field))?;
         Some(format!(
             "`{}` is not a field of the schema, so searches and reports ignore it: did you mean \
              `{field}`?",
@@ -171,12 +183,5 @@ mod tests {
         assert_eq!(count("candor.decision/1", &["models"]), 1);
         assert_eq!(count("candor.decision/1", &["models", "modelId"]), 0);
         assert_eq!(count("example.decision/1", &["models"]), 0);
-    }
-
-    #[test]
-    fn an_id_with_an_address_is_reported_without_repeating_it() {
-        let warning = |id: &str| about_subject(&Subject::Decision(id.to_owned()));
-        assert!(warning("loans/ann@example.com").is_some_and(|text| !text.contains("ann@")));
-        assert_eq!(warning("ranker@2.1"), None);
     }
 }

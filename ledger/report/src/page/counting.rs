@@ -233,7 +233,12 @@ impl Decisions {
         self.changed += usize::from(is_changed);
         self.set_aside += usize::from(folded.prediction().is_some() && folded.result().is_none());
 
-        if let Some((prediction, truth)) = case.prediction().zip(folded.truth()) {
+        let truth = if case.layout >= Layout::V7 {
+            folded.truth()
+        } else {
+            folded.last_recorded_truth()
+        };
+        if let Some((prediction, truth)) = case.prediction().zip(truth) {
             self.with_truth += 1;
             self.right += usize::from(prediction == truth);
             self.has_comparable_truth |= self.predictions.contains(&truth.key());

@@ -156,6 +156,15 @@ impl Update<'_> {
         len: usize,
         (added, earlier): (&[Entry], &[Entry]),
     ) -> bool {
+        // A true result with an earlier date may not be the one that counts.
+        let records = Case::new(added);
+        if records
+            .true_outcome()
+            .is_some_and(|outcome| !outcome.delay().is_zero())
+        {
+            return false;
+        }
+
         let judge = self.judge;
         let approvals = &judge.models.approvals;
         let entries = (added, earlier);
@@ -166,7 +175,6 @@ impl Update<'_> {
             return false;
         };
 
-        let records = Case::new(added);
         let first_added = added.first().map(|entry| entry.seq);
         let known = part.case.entries();
         let known = Case::new(known.filter(|entry| Some(entry.seq) < first_added));

@@ -60,8 +60,7 @@ impl Attributes {
     }
 
     pub(super) fn count(&self, names: &[&str]) -> Option<u64> {
-        let count = self.text(names)?.parse().ok()?;
-        (count <= INT_MAX.unsigned_abs()).then_some(count)
+        names.iter().find_map(|name| to_count(self.0.get(*name)?))
     }
 
     /// Parses an attribute that holds a structure, or its JSON text. Anything else is null.
@@ -105,6 +104,12 @@ impl Attributes {
             .flat_map(|text| persons::of(&text.as_str().into()).unwrap_or_else(|| vec![text]))
             .collect()
     }
+}
+
+/// Reads a count that an entry can hold.
+pub(super) fn to_count(value: &Value) -> Option<u64> {
+    let count = non_empty_text(Some(value))?.parse().ok()?;
+    (count <= INT_MAX.unsigned_abs()).then_some(count)
 }
 
 /// Whether a text is an identifier that cannot be a prompt, a command, a path or an address.

@@ -7,6 +7,7 @@ use std::collections::{HashMap, HashSet};
 
 use candor_ledger::time::Micros;
 use candor_records::record::schema::{RecordKind, Status, field};
+use candor_records::record::usage::TokenUsage;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use serde_json::{Map, Value};
 
@@ -16,7 +17,6 @@ use super::draft::{ANSWER, ARGUMENTS, Draft, INPUT, PROMPT, REQUEST, RESULT};
 use super::inference::ending;
 use crate::ingest::answering_version;
 use crate::json::record_fields;
-use crate::price::TokenUsage;
 use crate::providers::CONTENT_FILTER;
 
 pub(super) const AGENT: &str = "claude-code";

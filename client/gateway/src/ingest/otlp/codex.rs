@@ -3,13 +3,13 @@
 use std::collections::HashSet;
 
 use candor_records::record::schema::{RecordKind, Status, ToolPermission, field};
+use candor_records::record::usage::TokenUsage;
 use serde_json::Value;
 
 use super::agent_log::Event;
 use super::draft::{ARGUMENTS, Draft, RESULT};
 use crate::ingest::answering_version;
 use crate::json::record_fields;
-use crate::price::TokenUsage;
 
 const ALLOWED: [&str; 4] = [
     "approved",

@@ -4,13 +4,14 @@ use candor_ledger::time::Micros;
 use candor_records::record::action::Marks;
 use candor_records::record::persons;
 use candor_records::record::schema::{CaptureMethod, Field, FieldType, RecordKind, field};
+use candor_records::record::usage::TokenUsage;
 use serde_json::{Map, Value};
 
 use crate::copies::marks;
 use crate::ingest::{content, digest};
 use crate::journal::PendingRecord;
 use crate::json::{non_null_fields, record_fields};
-use crate::price::{PriceRule, TokenUsage, Usage};
+use crate::price::{PriceRule, Usage};
 
 /// The role of a content, and the field with its digest.
 pub(super) type Role = (&'static str, &'static str);
@@ -29,6 +30,8 @@ pub(super) struct Draft {
     pub(super) kind: RecordKind,
     pub(super) fields: Map<String, Value>,
     tokens: TokenUsage,
+    /// Whether some of the tokens are of audio, images or video.
+    has_media: bool,
     contents: Vec<(&'static str, String)>,
 }
 
@@ -41,6 +44,7 @@ impl Draft {
             kind,
             fields,
             tokens: TokenUsage::default(),
+            has_media: false,
             contents: Vec::new(),
         }
     }
@@ -80,6 +84,10 @@ impl Draft {
         self.with_defaults(record_fields! { TOKENS: tokens })
     }
 
+    pub(super) fn with_media(self, has_media: bool) -> Self {
+        Self { has_media, ..self }
+    }
+
     pub(super) fn add_persons(&mut self, mut names: Vec<String>) {
         if let Some(existing) = self.fields.get(persons::FIELD).and_then(persons::of) {
             names.extend(existing);
@@ -105,6 +113,7 @@ impl Draft {
             requested: self.text(field::MODEL),
             observed: self.text(field::OBSERVED_MODEL),
             tokens: self.tokens,
+            has_media: self.has_media,
             service_tier: self.text(field::SERVICE_TIER),
             occurred: occurred.and_then(Result::ok).unwrap_or(Micros(0)),
             ..Usage::default()

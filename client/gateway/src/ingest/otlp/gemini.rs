@@ -1,6 +1,7 @@
 //! Converts the log events of Gemini CLI.
 
 use candor_records::record::schema::{RecordKind, Status, ToolPermission, field};
+use candor_records::record::usage::TokenUsage;
 use serde_json::Value;
 
 use super::agent_log::Event;
@@ -9,7 +10,6 @@ use super::draft::{ANSWER, ARGUMENTS, Draft};
 use super::inference::{ending, requested_tools};
 use crate::ingest::answering_version;
 use crate::json::record_fields;
-use crate::price::TokenUsage;
 
 const ALLOWED: [&str; 3] = ["accept", "auto_accept", "modify"];
 const DENIED: [&str; 1] = ["reject"];

@@ -1,14 +1,14 @@
 //! Reads a model call from the attributes of a span or an event.
 
 use candor_records::record::schema::{RecordKind, Status};
+use candor_records::record::usage::{TokenUsage, is_media};
 use serde_json::{Map, Value};
 
-use super::attributes::{Attributes, is_word};
+use super::attributes::{Attributes, is_word, to_count};
 use super::draft::{ANSWER, Draft, REQUEST, SYSTEM_PROMPT};
 use crate::ingest::{answering_version, non_empty_text};
 use crate::json::record_fields;
-use crate::price::TokenUsage;
-use crate::providers::{CONTENT_FILTER, is_refusal, record_name};
+use crate::providers::{CONTENT_FILTER, record_name};
 
 const MODELS: [&str; 4] = [
     "gen_ai.request.model",
@@ -99,13 +99,14 @@ pub(super) fn draft(attributes: &Attributes) -> Draft {
             &["gen_ai.response.finish_reasons", "llm.finish_reason"],
         ))
         .with_defaults(requested_tools(&tool_names(attributes)))
-        .with_tokens(tokens(attributes))
+        .with_tokens(TokenUsage::from_figures(figures(attributes)))
+        .with_media(figures(attributes).any(|(name, count)| count > 0 && is_media(name)))
         .with_content(REQUEST, request)
         .with_content(ANSWER, answer)
         .with_content(SYSTEM_PROMPT, text(&["gen_ai.system_instructions"]))
 }
 
-/// Returns the finish reasons in one of these attributes, and the status if they are a refusal.
+/// Returns the finish reasons in one of these attributes, and the status if they show a failure.
 pub(super) fn ending(attributes: &Attributes, names: &[&str]) -> Value {
     let reasons = match attributes.json(names) {
         Value::Array(items) => items
@@ -120,12 +121,24 @@ pub(super) fn ending(attributes: &Attributes, names: &[&str]) -> Value {
         .filter(|reason| is_word(reason))
         .collect();
 
-    let is_refused = reasons.iter().any(|reason| is_refusal(reason));
+    let failure = Status::of_finish_reasons(reasons.iter().map(String::as_str));
+    let error_type = failure.map(|(status, reason)| match status {
+        Status::Refused => CONTENT_FILTER,
+        _ => reason,
+    });
     record_fields! {
-        ERROR_TYPE: is_refused.then_some(CONTENT_FILTER),
-        FINISH_REASONS: (!reasons.is_empty()).then_some(reasons),
-        STATUS: is_refused.then_some(Status::Refused.name()),
+        ERROR_TYPE: error_type,
+        FINISH_REASONS: (!reasons.is_empty()).then_some(&reasons),
+        STATUS: failure.map(|(status, _)| status.name()),
     }
+}
+
+/// Returns how a response stands that is polled, or fetched from the provider's store.
+pub(super) fn polled(attributes: &Attributes) -> Value {
+    let status = attributes
+        .get("gen_ai.response.status")
+        .and_then(Status::read);
+    record_fields! { STATUS: status.map(Status::name) }
 }
 
 pub(super) fn requested_tools(names: &[String]) -> Value {
@@ -183,39 +196,10 @@ fn parameters(attributes: &Attributes, invocation: &Value) -> Option<Map<String,
     (!parameters.is_empty()).then_some(parameters)
 }
 
-fn tokens(attributes: &Attributes) -> TokenUsage {
-    let tokens = TokenUsage {
-        input: attributes.count(&[
-            "gen_ai.usage.input_tokens",
-            "gen_ai.usage.prompt_tokens",
-            "llm.token_count.prompt",
-        ]),
-        output: attributes.count(&[
-            "gen_ai.usage.output_tokens",
-            "gen_ai.usage.completion_tokens",
-            "llm.token_count.completion",
-        ]),
-        provider_cached: attributes.count(&[
-            "gen_ai.usage.cache_read.input_tokens",
-            "gen_ai.usage.cache_read_input_tokens",
-            "llm.token_count.prompt_details.cache_read",
-        ]),
-        cache_written: attributes.count(&[
-            "gen_ai.usage.cache_creation.input_tokens",
-            "gen_ai.usage.cache_write.input_tokens",
-            "gen_ai.usage.cache_creation_input_tokens",
-            "llm.token_count.prompt_details.cache_write",
-        ]),
-        cache_written_1h: None,
-        reasoning: attributes.count(&[
-            "gen_ai.usage.reasoning.output_tokens",
-            "gen_ai.usage.reasoning_tokens",
-            "llm.token_count.completion_details.reasoning",
-        ]),
-    };
-    tokens.reconciled(attributes.count(&[
-        "gen_ai.usage.total_tokens",
-        "llm.usage.total_tokens",
-        "llm.token_count.total",
-    ]))
+/// Returns the usage figures, without their convention's prefix. The preferred convention comes last.
+fn figures(attributes: &Attributes) -> impl Iterator<Item = (&str, u64)> {
+    let prefixes = ["llm.token_count.", "llm.usage.", "gen_ai.usage."].into_iter();
+    prefixes
+        .flat_map(|prefix| attributes.with_prefix(prefix))
+        .filter_map(|(name, value)| Some((name, to_count(value)?)))
 }

@@ -283,6 +283,10 @@ impl ParsedSpan {
             "prompt" | "prompts/get" => self.step(RecordKind::PromptTemplate),
             "guardrail" | "apply_guardrail" => self.step(RecordKind::Guardrail),
             "task" | "plan" | "evaluator" | "decision" => self.step(RecordKind::AgentStep),
+            // It runs no model, although it names one.
+            "fetch_response" => self
+                .step(RecordKind::AgentStep)
+                .with_defaults(inference::polled(attributes)),
             "chat" | "completion" | "text_completion" | "generate_content" | "embedding"
             | "embeddings" | "llm" => inference::draft(attributes),
             // The rest of MCP only keeps a session going.

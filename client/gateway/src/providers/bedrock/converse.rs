@@ -1,10 +1,10 @@
 //! The format of Converse, which Amazon's own models also use with `InvokeModel`.
 
+use candor_records::record::usage::TokenUsage;
 use candor_records::transcript::wire::deltas::{Format, ItemEvent};
 use candor_records::transcript::wire::message::ToolPart;
 use serde_json::Value;
 
-use crate::price::TokenUsage;
 use crate::providers::fields::{Fields as _, sum};
 use crate::providers::response::ParsedResponse;
 use crate::providers::tools::ToolCall;

@@ -5,6 +5,7 @@
 mod converse;
 
 use axum::http::{HeaderMap, StatusCode};
+use candor_records::record::usage::TokenUsage;
 use candor_records::transcript::wire::frames::{self, EventMessage};
 use serde_json::{Value, json};
 
@@ -16,7 +17,6 @@ use super::openai::OpenAi;
 use super::provider::{Provider, RequestFacts};
 use super::repeatable::NOT_UNDERSTOOD;
 use super::response::{CONTENT_FILTER, ParsedResponse};
-use crate::price::TokenUsage;
 
 /// The members in which the model families that have no parser here return their output.
 const OUTPUTS: [&str; 5] = [

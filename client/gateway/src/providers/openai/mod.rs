@@ -4,6 +4,7 @@ mod chat;
 mod responses;
 
 use axum::http::{HeaderMap, StatusCode};
+use candor_records::record::usage::TokenUsage;
 use serde_json::{Value, json};
 
 use super::endpoint::{Endpoint, Operation};
@@ -11,7 +12,6 @@ use super::fields::{Fields as _, record_name};
 use super::provider::{Provider, RequestFacts, error_type};
 use super::repeatable::NOT_UNDERSTOOD;
 use super::response::{CONTENT_FILTER, Output, ParsedResponse};
-use crate::price::TokenUsage;
 
 pub(super) struct OpenAi;
 

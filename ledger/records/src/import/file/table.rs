@@ -101,9 +101,11 @@ impl Table {
     /// Looks ahead at the first rows, so that a short one is also compared with those below it.
     pub(super) fn learn_types(&mut self, rows: impl Iterator<Item = Vec<String>>) {
         let mut ahead = Self::new(self.header.clone());
-        for cells in rows.take_while(|cells| !self.is_header(cells)) {
-            ahead.row(0, cells, ShortRows::CheckTypes);
+        let rows: Vec<_> = rows.take_while(|cells| !self.is_header(cells)).collect();
+        for cells in &rows {
+            ahead.row(0, cells.clone(), ShortRows::CheckTypes);
         }
+        ahead.types.learn_labels(&rows);
         self.types = ahead.types;
     }
 

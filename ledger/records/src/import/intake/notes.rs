@@ -21,6 +21,9 @@ pub const NOTES: [&str; 2] = [
 impl Intake<'_> {
     /// Call it after the intake's policy has divided the fields.
     pub(super) fn note_erasable_fields(&mut self) {
+        // With `preserve_order` of `serde_json`, the notes would have another order.
+        self.fields.erasable.sort_keys();
+
         let policy = intake_policy();
         let mut names = Vec::new();
         let mut results = Vec::new();

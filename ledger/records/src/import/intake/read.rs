@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use crate::import::mapping::convert::{Converted, convert_single};
 use crate::record::fields::{self, FieldType, field_of};
 use crate::record::privacy::{AGENT_FIELD, is_identifier};
-use crate::record::schema::{RecordKind, field};
+use crate::record::schema::{RecordKind, Status, field};
 use crate::record::{persons, typed};
 use crate::schema_of;
 use crate::schemas::added;
@@ -29,6 +29,8 @@ pub(super) struct Reader<'r> {
 impl Reader<'_> {
     /// Gives each field its type and its one spelling. Doing it twice changes nothing more.
     pub(super) fn read_all(self, fields: &mut Map<String, Value>) {
+        // The order decides between aliases, and `preserve_order` of `serde_json` would change it.
+        fields.sort_keys();
         typed::normalise(self.kind, self.schema, fields);
 
         let read: Vec<_> = fields
@@ -81,6 +83,11 @@ impl Reader<'_> {
         }
 
         match field_type {
+            FieldType::Choice(words) if field == field::STATUS.name() => {
+                let status = Status::read(value)?.name();
+                let is_allowed = words.iter().any(|word| word == status);
+                is_allowed.then(|| certain(status.into()))
+            }
             // Text in this field is what the model was given.
             FieldType::List(_) if field == field::CONTEXT.name() => None,
             FieldType::List(_) => match list::parse(list_text(value)?) {

@@ -192,7 +192,8 @@ fn parse_tokens(value: &Value) -> Result<Value, String> {
     Ok(counts.into())
 }
 
-/// Returns the one of `words` that the text means, in any spelling or as a synonym.
+/// Returns the one of `words` that the text means, in any spelling or as a synonym. A row's `source_id`
+/// depends on these synonyms, so further ones belong in `Status::read`.
 pub(crate) fn choice(text: &str, words: &[String]) -> Result<String, String> {
     let word = snake_case(text);
     let synonym = match word.as_str() {

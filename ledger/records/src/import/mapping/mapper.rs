@@ -22,6 +22,7 @@ mod ambiguous;
 pub(crate) mod build;
 mod former;
 mod frame;
+mod id_columns;
 mod log_time;
 mod survey;
 

@@ -3,6 +3,7 @@
 //! A [`Mapping`] holds the user's options. A [`Mapper`] first observes all rows, so that each
 //! column is read in one way, and then maps them.
 
+mod call;
 pub(crate) mod convert;
 mod explicit;
 pub(crate) mod mapper;
@@ -12,6 +13,7 @@ mod profile;
 mod record;
 pub(crate) mod vocabulary;
 
+pub use call::is_about_a_call;
 pub use explicit::apply_aliases;
 pub use mapper::{Ambiguity, FrameMapper, FrameRow, Mapper};
 pub use options::{Alternatives, Mapping, PRESETS};
@@ -25,4 +27,5 @@ pub(crate) use {
     convert::is_missing_text,
     mapper::type_of_target,
     path::{resolve, resolve_exact},
+    profile::is_verdict,
 };

@@ -37,6 +37,13 @@ const VERDICTS: [&str; 24] = [
     "yes",
 ];
 
+/// Returns whether a text is a usual result of a decision, such as `Approved`.
+pub(crate) fn is_verdict(text: &str) -> bool {
+    VERDICTS
+        .iter()
+        .any(|verdict| verdict.eq_ignore_ascii_case(text))
+}
+
 /// What was seen in one column.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ColumnProfile {
@@ -91,7 +98,7 @@ impl ColumnProfile {
     pub(crate) fn observe_id(&mut self, value: &Value) {
         let text = as_text(value).unwrap_or_default().to_lowercase();
         self.has_fitting_value = true;
-        self.has_foreign_value |= VERDICTS.contains(&text.as_str());
+        self.has_foreign_value |= is_verdict(&text);
         self.has_id |=
             text.contains(|char: char| char.is_ascii_digit()) && text != "0" && text != "1";
     }

@@ -7,6 +7,7 @@ use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::Subject;
 use serde_json::Value;
 
+use super::call;
 use super::convert::{self, is_missing};
 use super::path::resolve_exact;
 use crate::record::fields::fold_name;
@@ -46,6 +47,8 @@ pub struct MappedRecord {
     pub(super) admits_further_persons: bool,
     /// The values as the row gave them, by [`Source::field`].
     pub(crate) given: ExactMembers,
+    /// The fields that the user has said the file does not have.
+    pub(super) declared_absent: Vec<String>,
     /// The row is from a table, whose cells have no types.
     pub(crate) is_from_cells: bool,
 }
@@ -102,9 +105,12 @@ impl MappedRecord {
         })
     }
 
-    /// Gives names their one spelling, and gathers the persons of all columns in `person`. Call
+    /// Gives names their one spelling, gathers the persons of all columns in `person`, and reads a call's
+    /// status and token counts. Call
     /// [`source_id`](Self::source_id) first: it must stay what earlier releases computed.
     pub fn normalise(&mut self) {
+        self.read_call();
+
         let mut further_persons = Vec::new();
         for source in &mut self.sources {
             let value = self.fields.erasable.get(&source.field);
@@ -139,6 +145,32 @@ impl MappedRecord {
             {
                 *value = typed::label_from_text(text);
             }
+        }
+    }
+
+    fn read_call(&mut self) {
+        let Fields {
+            permanent,
+            erasable,
+        } = &mut self.fields;
+        for reading in call::read(&self.kind, permanent, erasable.iter()) {
+            let field = reading.field.to_owned();
+            if self.declared_absent.contains(&field) {
+                continue;
+            }
+
+            let source = self.sources.iter().find(|it| it.field == reading.column);
+            let column = source.and_then(|source| source.column.clone());
+            self.sources.retain(|source| source.field != field);
+            // A status that is read says no more than `status` and `http_status` do now.
+            if reading.column == field && field == "status" {
+                erasable.remove(&field);
+            }
+            self.sources.push(Source {
+                column: column.or(Some(reading.column)),
+                field: field.clone(),
+            });
+            permanent.insert(field, reading.value);
         }
     }
 }

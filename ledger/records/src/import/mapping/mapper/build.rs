@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 use super::ambiguous::{map_option, permanent_note};
 use super::{Assignment, Mapper};
 use crate::import::mapping::Columns;
+use crate::import::mapping::call;
 use crate::import::mapping::convert::{convert, further_persons, identifier, is_missing};
 use crate::import::mapping::explicit::move_explanation_reference;
 use crate::import::mapping::path::{as_text, embedded_json};
@@ -17,6 +18,7 @@ use crate::record::fields::{self, FieldType, snake_case};
 use crate::record::personal::is_personal_text;
 use crate::record::persons;
 use crate::record::privacy::{Fields, Storage, intake_policy, unique_name};
+use crate::record::schema::Status;
 use crate::record::subject::is_totals_label;
 use crate::record::warnings::{NO_ZONE, about_erasable};
 use crate::value::json::ExactMembers;
@@ -187,7 +189,7 @@ fn empty_record(
         })
     } else {
         let id = take("decision").ok_or("no decision id: pass `--map decision=COLUMN`")?;
-        decision_subject(&id, mapper.mapping.id_prefix.as_deref())?
+        decision_subject(mapper, &id)?
     };
 
     Ok(MappedRecord {
@@ -199,11 +201,12 @@ fn empty_record(
         is_confidence_copied: false,
         admits_further_persons: assignments.iter().any(Assignment::admits_further_persons),
         given: ExactMembers::new(),
+        declared_absent: mapper.mapping.without.clone(),
         is_from_cells: false,
     })
 }
 
-fn decision_subject(assignment: &Assignment, prefix: Option<&str>) -> Result<Subject, String> {
+fn decision_subject(mapper: &Mapper, assignment: &Assignment) -> Result<Subject, String> {
     let id =
         identifier(&assignment.value).map_err(|error| invalid_value_message(assignment, &error))?;
     if is_totals_label(&id) {
@@ -212,13 +215,15 @@ fn decision_subject(assignment: &Assignment, prefix: Option<&str>) -> Result<Sub
             "is a row of totals, not a decision",
         ));
     }
-    if is_personal_text(&id) {
+    // Nobody can correct a shipped line, so its writer stores it under the ID's pseudonym.
+    if mapper.vocabulary != Vocabulary::Logs && is_personal_text(&id) {
         return Err(invalid_value_message(
             assignment,
             "is personal data, and a decision id is permanent: pass `--map decision=COLUMN`",
         ));
     }
 
+    let prefix = mapper.mapping.id_prefix.as_deref();
     match (crate::record::subject::parse_subject(&id)?, prefix) {
         (Subject::Decision(id), Some(prefix)) => {
             crate::record::subject::parse_subject(&format!("{prefix}{id}"))
@@ -298,6 +303,10 @@ fn assign(
                 field: field.clone(),
             });
         }
+        // The record reads it later, when its `source_id` is computed.
+        Err(_) if field == "status" && is_status_of_call(record, name, value) => {
+            keep_status(record, assignment);
+        }
         Err(error) if is_added_time => {
             notes.push(format!(
                 "column `{}` is erasable content, and not the time of the event, where it {error}",
@@ -315,6 +324,20 @@ fn assign(
         Err(error) => return Err(invalid_value_message(assignment, &error)),
     }
     Ok(())
+}
+
+/// A flag keeps its column's name, which says what `true` means.
+fn keep_status(record: &mut MappedRecord, assignment: &Assignment) {
+    let Assignment { column, value, .. } = assignment;
+    let name = match column {
+        Some(column) if Status::read(value).is_none() => snake_case(column),
+        _ => "status".to_owned(),
+    };
+    keep_as_content(record, &name, column.clone(), value.clone());
+}
+
+fn is_status_of_call(record: &MappedRecord, column: &str, value: &Value) -> bool {
+    call::is_call(&record.kind) && call::status_in(column, value).is_some()
 }
 
 /// Returns the type to convert a value to, or `None` if it is erasable content.

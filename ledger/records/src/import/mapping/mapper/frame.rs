@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 
 use super::ambiguous::map_option;
 use super::{Assignment, Mapper, build};
+use crate::import::mapping::call;
 use crate::import::mapping::convert::{convert, further_persons, is_missing};
 use crate::import::mapping::record::persons_in;
 use crate::import::mapping::vocabulary::released_frame_field;
@@ -94,7 +95,8 @@ impl FrameMapper {
     /// Reads all rows, and returns them with the warnings.
     ///
     /// # Errors
-    /// If a row is not a JSON object.
+    /// If a row is not a JSON object, or a column may be a misspelt person's. The message continues a
+    /// sentence about the argument `columns`.
     pub fn map(
         &mut self,
         rows: &[String],
@@ -102,6 +104,13 @@ impl FrameMapper {
     ) -> Result<(Vec<FrameRow>, Vec<String>), String> {
         for row in rows {
             self.mapper.observe(&parse_row(row)?);
+        }
+
+        if let Some(column) = self.mapper.misspelt_person_column() {
+            return Err(format!(
+                "must say whether `{column}` names the person concerned, because it is one typo from a \
+                 person's field: pass {{\"person\": {column:?}}} or {{\"person\": None}}"
+            ));
         }
 
         let mut mapped = Vec::with_capacity(rows.len());
@@ -176,6 +185,19 @@ impl FrameMapper {
             }
         }
 
+        let unread = assignments.iter().filter_map(|assignment| {
+            let is_read = values.contains_key(&assignment.field) || !assignment.is_automatic;
+            Some((assignment.column.as_ref()?, &assignment.value)).filter(|_| !is_read)
+        });
+        let rest = columns.iter().map(|(name, value)| (name, value));
+        let readings = call::read(&self.kind, &values, rest.chain(unread));
+        for reading in &readings {
+            if !self.mapper.is_declared_absent(reading.field) {
+                values.insert(reading.field.to_owned(), reading.value.clone());
+                sources.insert(reading.field, &reading.column);
+            }
+        }
+
         if values.contains_key(persons::FIELD)
             && assignments.iter().any(Assignment::admits_further_persons)
         {
@@ -234,7 +256,9 @@ impl FrameMapper {
         let field_type = build::target_type(&self.mapper, vocabulary, &self.kind, assignment)?;
 
         let value = self.read(field_type, field, column, &assignment.value);
-        if value.is_none() {
+        let is_read_later =
+            call::is_call(&self.kind) && call::status_in(column, &assignment.value).is_some();
+        if value.is_none() && !(field == "status" && is_read_later) {
             self.warnings.insert(format!(
                 "column `{}` has values that are invalid or ambiguous as `{field}`, so their \
                  records lack that field",

@@ -7,16 +7,19 @@ use candor_ledger::escape::escaped;
 use serde_json::{Map, Value};
 
 use super::ambiguous::{known_kind, map_option};
+use super::id_columns::IdColumns;
 use super::log_time::is_log_time;
 use super::{Assignment, Mapper, OBSERVED_COLUMNS_MAX};
-use crate::import::mapping::Columns;
 use crate::import::mapping::convert::is_missing;
 use crate::import::mapping::path::as_text;
 use crate::import::mapping::vocabulary::Vocabulary;
+use crate::import::mapping::{Columns, call};
 use crate::record::fields::{self, fold_name, snake_case};
 use crate::record::personal::is_personal_name;
-use crate::record::persons;
 use crate::record::privacy::is_label;
+use crate::record::warnings::is_misspelt_person;
+use crate::record::{credentials, persons};
+use crate::schema_of;
 use crate::value::number;
 use crate::value::time::{ALL_ORDERS, Clock, is_time_of_day};
 
@@ -66,6 +69,12 @@ pub(super) struct Survey {
     kinds: BTreeSet<Option<String>>,
     /// The values because of which rows were skipped, by the filter's path.
     filtered: BTreeMap<String, BTreeSet<String>>,
+    /// The columns that may be the ID, in the rows that are decisions.
+    ids: IdColumns,
+    /// The fields that were read from other columns of a call.
+    read_from_calls: BTreeSet<&'static str>,
+    /// The columns whose first value is a credential.
+    with_credentials: BTreeSet<String>,
     /// Some row states a kind that has no schema.
     has_own_kind: bool,
     is_time_ambiguous: OnceLock<bool>,
@@ -106,6 +115,7 @@ impl Mapper {
             return;
         }
 
+        let default_kind = self.default_kind(false).to_owned();
         let survey = &mut self.survey;
         survey.log_time.take();
         survey
@@ -119,11 +129,29 @@ impl Mapper {
         });
         let known = kind.and_then(known_kind);
         survey.has_own_kind |= known.is_none() && kind.is_some_and(|kind| !is_missing(None, kind));
+
+        let row_kind = known.as_deref().unwrap_or(&default_kind);
+        if row_kind == "decision" {
+            survey.ids.observe(columns);
+        }
+        if survey.read_from_calls.len() < 3 {
+            let cells = columns.iter().map(|(name, value)| (name, value));
+            let readings = call::read(row_kind, &Map::new(), cells);
+            survey
+                .read_from_calls
+                .extend(readings.iter().map(|it| it.field));
+        }
         survey.kinds.insert(known);
 
         for (name, value) in columns.iter().filter(|(_, value)| !is_missing(None, value)) {
             let position = survey.columns.len();
             if position < OBSERVED_COLUMNS_MAX && !survey.columns.contains_key(name) {
+                if value
+                    .as_str()
+                    .is_some_and(|text| credentials::is_likely(name, text))
+                {
+                    survey.with_credentials.insert(name.clone());
+                }
                 let column = Column::new(position, value);
                 survey.columns.insert(name.clone(), column);
             }
@@ -143,7 +171,7 @@ impl Mapper {
             return Vec::new();
         };
         if row.proceeds_unsettled() {
-            return Vec::new();
+            return Vec::from_iter(row.misspelt_person_ambiguity());
         }
 
         let time = match self.log_time_column() {
@@ -156,8 +184,16 @@ impl Mapper {
             time,
             row.prediction_ambiguity(),
             row.person_ambiguity(),
+            row.misspelt_person_ambiguity(),
         ];
         all.into_iter().flatten().collect()
+    }
+
+    /// Returns the column that is one typo from a person's field, if no other names the person.
+    pub(super) fn misspelt_person_column(&self) -> Option<String> {
+        self.sample_row()?
+            .misspelt_person_column()
+            .map(str::to_owned)
     }
 
     pub(super) fn open_fields(&self) -> Vec<OpenField> {
@@ -333,7 +369,7 @@ impl SampleRow<'_> {
 
     fn id_ambiguity(&self) -> Option<Ambiguity> {
         if self.has("decision") || self.has("event") {
-            return None;
+            return self.repeating_id_ambiguity();
         }
 
         let is_id = |name: &str, _: &Value| {
@@ -346,6 +382,48 @@ impl SampleRow<'_> {
         let mut options = map_options("decision", &self.unassigned_columns(is_id));
         options.push("--generate-ids --id-prefix PREFIX".to_owned());
         Some(Ambiguity::new("no column is the decision id", options))
+    }
+
+    /// A column `decision` that repeats may have the results, if another tells the rows apart.
+    fn repeating_id_ambiguity(&self) -> Option<Ambiguity> {
+        let ids = &self.mapper.survey.ids;
+        let taken = self.recognised_column("decision")?;
+        if fold_name(taken) != "decision" || !ids.repeats(taken) {
+            return None;
+        }
+
+        let unique = ids.unique_columns();
+        let problem = format!(
+            "it is unclear which column is the decision id: `{}` repeats, and `{}` differs in every row",
+            escaped(taken),
+            escaped(unique.first()?)
+        );
+        let usable = unique.into_iter().filter(|name| !is_personal_name(name));
+        let columns: Vec<_> = usable.take(LISTED_MAX).chain([taken]).collect();
+
+        let mut options = map_options("decision", &columns);
+        options.push("--generate-ids --id-prefix PREFIX".to_owned());
+        Some(Ambiguity::new(problem, options))
+    }
+
+    fn misspelt_person_column(&self) -> Option<&str> {
+        if !self.lacks("person") || self.mapper.is_mapped("person") {
+            return None;
+        }
+
+        let kind = self.mapper.default_kind(false);
+        let is_misspelt = |name: &str, _: &Value| is_misspelt_person(kind, &schema_of(kind), name);
+        self.unassigned_columns(is_misspelt).first().copied()
+    }
+
+    fn misspelt_person_ambiguity(&self) -> Option<Ambiguity> {
+        let column = self.misspelt_person_column()?;
+        let problem = format!(
+            "`{}` is one typo from a person's field, so their erasure would miss these records",
+            escaped(column)
+        );
+        let options = vec![map_option("person", column), "--without person".to_owned()];
+        Some(Ambiguity::new(problem, options))
     }
 
     fn model_ambiguity(&self) -> Option<Ambiguity> {
@@ -409,6 +487,38 @@ impl SampleRow<'_> {
         Some(format!(
             "no column is taken for the cost, so these calls count in no sum of costs; `{option}` names one"
         ))
+    }
+
+    /// Names what a log of calls does not say, which must not pass for zero.
+    fn notes_on_calls(&self) -> Vec<String> {
+        let is_unknown = |field: &str| {
+            let has_member = |known: &String| known.split('.').next() == Some(field);
+            let survey = &self.mapper.survey;
+            let mut assigned = self.assignments.iter().map(|assignment| &assignment.field);
+            self.has_kind("inference")
+                && !self.mapper.is_declared_absent(field)
+                && !survey.read_from_calls.contains(field)
+                && !survey.mapped.iter().any(has_member)
+                && (field == "status" && self.recognised_column(field).is_some()
+                    || !assigned.any(has_member))
+        };
+
+        let mut notes = Vec::new();
+        if is_unknown("status") {
+            notes.push(
+                "no column has a status that Candor understands, so it is unknown which of these calls \
+                 failed; `--map status=COLUMN` names one"
+                    .to_owned(),
+            );
+        }
+        if is_unknown("tokens") {
+            notes.push(
+                "no column has token counts, so these calls count in no sum of tokens; \
+                 `--map tokens.input=COLUMN` and `--map tokens.output=COLUMN` name them"
+                    .to_owned(),
+            );
+        }
+        notes
     }
 
     fn note_on_model_calls(&self) -> Option<String> {
@@ -549,6 +659,15 @@ impl SampleRow<'_> {
         notes.extend(self.note_on_other_times());
         notes.extend(self.note_on_model_calls());
         notes.extend(self.note_on_cost());
+        notes.extend(self.notes_on_calls());
+        for name in
+            self.unassigned_columns(|name, _| self.mapper.survey.with_credentials.contains(name))
+        {
+            notes.push(format!(
+                "column `{}` has credentials, which are replaced with a placeholder",
+                escaped(name)
+            ));
+        }
         if self.mapper.survey.has_values_as_names() {
             notes.push(
                 "the first row was taken as the header, but looks like data: if the file has no \
@@ -579,6 +698,7 @@ impl SampleRow<'_> {
         for (name, _) in &self.rest {
             if let Some(field) = crate::record::warnings::intended_field(kind, name)
                 && self.lacks(field)
+                && field != persons::FIELD
             {
                 let option = map_option(field, name);
                 let name = escaped(name);
