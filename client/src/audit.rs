@@ -385,14 +385,21 @@ impl Client {
     }
 
     /// Looks up the entry that one of this principal's state-changing requests created. Use it to
-    /// resolve [`Error::OutcomeUnknown`]. The ledger remembers request ids for a limited time.
+    /// resolve [`Error::OutcomeUnknown`]. It waits for a request that may still be on its way.
     ///
     /// # Errors
-    /// [`Error::Rejected`] with `UNKNOWN_REQUEST` if the ledger does not know the id. The request
-    /// may still be in flight.
+    /// [`Error::OutcomeUnknown`] if the ledger cannot tell yet, or no longer remembers requests of that
+    /// age. [`Error::Rejected`] with `UNKNOWN_REQUEST` only if the request has had no effect, and no
+    /// attempt at it is left that could have one.
     pub async fn receipt_of(&self, request_id: RequestId) -> Result<Recorded, Error> {
         let wanted = EntrySelector::RequestId(request_id.to_string());
-        self.inner.receipt(&wanted, None, None).await
+        match self.inner.receipt(&wanted, None, None).await {
+            Err(Error::Unavailable { last }) => Err(Error::OutcomeUnknown {
+                request_id,
+                last: format!("the ledger cannot tell yet: {last}"),
+            }),
+            found => found,
+        }
     }
 
     /// Returns the latest checkpoint, verified. With `min_sealed`, waits for a checkpoint sealed at

@@ -11,6 +11,7 @@ use std::marker::PhantomData;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
+use candor_ledger::ids::RequestId;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -45,6 +46,11 @@ pub(crate) trait Coalesced: Clone + Send + Sync + 'static {
     /// Returns about how much it adds to a request.
     fn bytes(&self) -> usize;
 
+    /// Returns its request ID, if it must have a certain one.
+    fn request(&self) -> Option<RequestId> {
+        None
+    }
+
     fn send_all(
         client: &Client,
         items: &[Self],
@@ -67,6 +73,7 @@ impl Client {
         F: Future<Output = Result<I::Value, Error>>,
     {
         let mut tracked = self.inner.new_id();
+        tracked.id = item.request().unwrap_or(tracked.id);
         if item.bytes() >= SHARED_BYTES_MAX {
             return alone(tracked).await;
         }

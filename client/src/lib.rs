@@ -63,11 +63,12 @@
 //!
 //! All attempts of a request carry the same request id, so a state change takes effect once even if
 //! leaders and connections fail. If the outcome is still unknown at the deadline, the caller gets
-//! [`Error::OutcomeUnknown`] with the id and passes it to [`Client::receipt_of`].
+//! [`Error::OutcomeUnknown`] with the id and passes it to [`Client::receipt_of`]. A cancelled call
+//! leaves no id, so add a record that you may have to repeat with [`Client::add_record_with_key`].
 //!
 //! # Modules
 //!
-//! `cache`, `record`, `audit`, `point_in_time` and `range` implement the methods of [`Client`].
+//! `cache`, `write`, `record`, `audit`, `point_in_time` and `range` implement the methods of [`Client`].
 //! `request` defines the inputs, `transport` sends and retries, `verify` and `proof` check the
 //! response, and `response` defines what the caller gets. Apart from `error`, `config` and
 //! `environment`, a module uses only those later in this list: `client`, `transport`, `verify`,
@@ -178,6 +179,9 @@ pub use write::rows::check::{ImportCheck, ImportedFile, RowChange, RowConflict};
 /// The policy that decides which fields of a record are permanent.
 pub use candor_records::record::privacy::PrivacyPolicy;
 pub use candor_records::record::schema;
+
+/// The decision or model that a record is about.
+pub use candor_ledger::entry::Subject;
 
 pub use candor_records::case::evidence_set::EvidenceSet;
 

@@ -14,6 +14,7 @@ pub(crate) mod flush;
 mod newer;
 pub(crate) mod packed;
 pub(crate) mod person;
+mod personal_id;
 pub(crate) mod readers;
 mod register;
 pub(crate) mod repeats;

@@ -226,7 +226,7 @@ impl DeadLetterManager {
             return Ok(());
         };
 
-        let guard = &mut sender.erasures;
+        let guard = &mut sender.writer.erasures;
         guard.refresh(oldest).await.map_err(io::Error::other)?;
 
         let mut result = Ok(());
@@ -269,7 +269,7 @@ impl DeadLetterManager {
                     .try_into()
                     .unwrap_or(0),
             );
-            let guard = &mut sender.erasures;
+            let guard = &mut sender.writer.erasures;
             guard.refresh(saved).await.map_err(io::Error::other)?;
             if guard.has_request_since(saved) {
                 std::fs::remove_file(entry.path())?;
@@ -310,7 +310,7 @@ impl DeadLetterManager {
     async fn send_held(&mut self, path: &Path, sender: &mut Sender) -> io::Result<Vec<u64>> {
         let mut unstored = BTreeSet::new();
         let mut sizes = Vec::new();
-        sender.clear_cache();
+        sender.writer.clear_cache();
         let is_first_attempt = false;
         let sending = segment::send(path, sender, is_first_attempt, |number, letter| {
             if self.store_without_limit(&letter).is_err() {
@@ -364,7 +364,7 @@ impl DeadLetterManager {
             }
 
             if let Some((_, new_letter)) = round.dead_letters.first() {
-                sender.clear_cache();
+                sender.writer.clear_cache();
                 tracing::warn!(%id, "the ledger rejected a dead letter again");
                 if let Err(error) = self.write(&id, new_letter) {
                     // It keeps its old reason. In the queue, no erasure would reach it.

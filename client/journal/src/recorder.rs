@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use candor_client::Client;
 use candor_client::internal::Retries;
+use candor_client::internal::Writer;
 use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
 use candor_runtime::{Backoff, locked};
@@ -72,7 +73,7 @@ struct OpenSegment {
 impl Recorder {
     /// Creates a recorder, which is idle until [`Recorder::run`] is called.
     pub fn new(client: Client, journal: Arc<Journal>) -> Self {
-        let sender = Sender::packing(client.clone());
+        let sender = Sender::new(client.clone(), Writer::for_gateway(&client));
         Self {
             journal,
             last_entry: Arc::clone(&sender.last_entry),
@@ -178,7 +179,7 @@ impl Recorder {
                     }
                     progress.uncertain = (progress.uncertain + progress.open.len()).max(1);
                     progress.open.clear();
-                    sender.clear_cache();
+                    sender.writer.clear_cache();
 
                     if problem == Problem::Outage {
                         backoff.reset();

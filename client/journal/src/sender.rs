@@ -5,16 +5,13 @@
 //! stay pending, because the cause then is not the record.
 
 use std::collections::BTreeSet;
-use std::slice;
 use std::sync::{Arc, Mutex};
 
 use candor_client::internal::{
-    ClientExt as _, DeduplicatorExt as _, ErasureGuardExt as _, Joining, Packer, ParsedRecord,
-    Retries, join_parsed, remove_number,
+    Attempt, ClientExt as _, ErasureGuardExt as _, Outgoing, ParsedRecord, Queued, Stored, Writer,
 };
 use candor_client::{
-    ChangeOptions, Client, Deduplicator, ErasureGuard, Error, ErrorCode, Fault, KeyError,
-    NewContent, NewRecord, WaitFor, WaitingRecord,
+    ChangeOptions, Client, Error, ErrorCode, KeyError, NewContent, NewRecord, WaitFor,
 };
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{ENTRY_LEN_MAX, Subject};
@@ -50,11 +47,8 @@ const OPTIONS: ChangeOptions = ChangeOptions {
 
 pub(crate) struct Sender {
     client: Client,
-    duplicates: Deduplicator,
-    pub(crate) erasures: ErasureGuard,
+    pub(crate) writer: Writer,
     pub(crate) resolvers: Vec<Box<dyn Resolver>>,
-    /// `None` for a spool, whose records are stored as its program would store them directly.
-    packer: Option<Packer>,
     has_warned: bool,
     /// The entry of the record that was added last.
     pub(crate) last_entry: Arc<Mutex<Option<Seq>>>,
@@ -90,8 +84,10 @@ struct OutgoingRecord<'a> {
     omits_person: bool,
     /// The reason why the record is not sent as it is.
     reason: Option<String>,
-    /// The result of [`ErasureGuard::erased_roles`].
+    /// The roles that an erasure has taken, or an empty list for all.
     erased: Option<Vec<String>>,
+    /// Whether only its number is sent, because the ledger has its request under another.
+    is_repeated: bool,
     /// The subjects of the form being sent, if its decision ID is derived.
     derived: Option<DerivedSubjects>,
 }
@@ -107,30 +103,15 @@ enum RequestSize {
 }
 
 impl Sender {
-    pub(crate) fn new(client: Client) -> Self {
+    pub(crate) fn new(client: Client, writer: Writer) -> Self {
         Self {
-            duplicates: Deduplicator::new(client.clone()),
-            erasures: ErasureGuard::new(client.clone()),
+            client,
+            writer,
             resolvers: Vec::new(),
-            packer: None,
             has_warned: false,
             last_entry: Arc::default(),
             problem: None,
-            client,
         }
-    }
-
-    /// Returns a sender that packs contents.
-    pub(crate) fn packing(client: Client) -> Self {
-        Self {
-            packer: Some(Packer::new(client.clone())),
-            ..Self::new(client)
-        }
-    }
-
-    /// Makes the next check for duplicates see what other processes have added since the last one.
-    pub(crate) fn clear_cache(&mut self) {
-        self.duplicates.clear();
     }
 
     /// Remembers the cause of a failure, and returns its message.
@@ -141,15 +122,11 @@ impl Sender {
 
     /// Applies the erasures that were requested while records were being sent.
     pub(crate) async fn settle(&mut self) {
-        if let Some(packer) = &mut self.packer {
-            packer.sweep();
-        }
-
-        if let Err(error) = self.erasures.settle().await {
+        if let Err(error) = self.writer.settle().await {
             log_unsettled(&error);
         }
 
-        if self.erasures.is_denied() && !self.has_warned {
+        if self.writer.erasures.is_denied() && !self.has_warned {
             self.has_warned = true;
             tracing::warn!(
                 "the token lacks the right `read`, so erasures do not reach records that wait here"
@@ -159,7 +136,7 @@ impl Sender {
 
     /// Completes the known erasures for the records that were just sent.
     pub(crate) async fn settle_covered(&mut self) {
-        if let Err(error) = self.erasures.settle_covered().await {
+        if let Err(error) = self.writer.erasures.settle_covered().await {
             log_unsettled(&error);
         }
     }
@@ -185,9 +162,6 @@ impl Sender {
                     Vec::new()
                 }
             };
-            if !items.is_empty() || round.error.is_some() {
-                self.clear_cache();
-            }
         }
 
         let numbers = batches.iter().map(|batch| batch.number);
@@ -203,177 +177,53 @@ impl Sender {
         round: &mut Round,
         failed: &mut BTreeSet<u64>,
     ) -> Result<Vec<OutgoingRecord<'a>>, Error> {
-        let outgoing = self.prepare(items, is_in_sync, round).await?;
-        let outgoing = self.without_duplicates(outgoing, is_in_sync, round).await?;
-        let outgoing = self.without_repeated_requests(outgoing).await?;
+        let mut sent = Vec::with_capacity(items.len());
+        let mut records = Vec::with_capacity(items.len());
+        for mut item in items {
+            let record = item.build(&self.client, is_in_sync);
+            match item.reason.clone() {
+                Some(reason) if item.batch.origin == Origin::Retry => {
+                    round.dead_letters.push(item.whole_letter(reason));
+                }
+                _ => {
+                    sent.push(item);
+                    records.push(record);
+                }
+            }
+        }
+        let written = self.writer.add_queued(records, OPTIONS).await?;
 
-        let watched: Vec<_> = outgoing
-            .iter()
-            .map(|(item, parsed)| WaitingRecord::new(&parsed.record, item.since))
-            .collect();
-        let (items, records): (Vec<_>, Vec<_>) = outgoing.into_iter().unzip();
-        let outcomes = match &mut self.packer {
-            Some(packer) => packer.add_records(records, OPTIONS).await,
-            None => self.client.add_parsed(records, OPTIONS).await,
-        };
-        Retries::note_outcomes(&outcomes);
-
-        let mut rejected = Vec::new();
-        for ((mut item, watched), outcome) in items.into_iter().zip(watched).zip(outcomes) {
-            match outcome {
-                Ok(recorded) => {
+        let mut again = Vec::new();
+        for (mut item, written) in sent.into_iter().zip(written) {
+            item.erased = written.erased;
+            match written.result {
+                Ok(Stored::Added(recorded)) => {
                     *locked(&self.last_entry) = Some(recorded.seq());
-                    self.erasures.watch(watched, recorded.seq());
                     round.dead_letters.extend(item.dead_letter());
+                }
+                // The process may have died between adding the stand-in and storing the dead letter.
+                Ok(Stored::Present(_)) if !is_in_sync => {
+                    round.dead_letters.extend(item.dead_letter());
+                }
+                Ok(Stored::Present(_)) => {}
+                // Its number is recorded by itself, or it would look like a loss.
+                Ok(Stored::Renumbered) => {
+                    item.is_repeated = true;
+                    again.push(item);
                 }
                 Err(error) if is_rejection(&error) && item.batch.origin == Origin::Retry => {
                     round
                         .dead_letters
                         .push(item.whole_letter(error.to_string()));
                 }
-                Err(error) if is_rejection(&error) && item.reduce(&error) => rejected.push(item),
+                Err(error) if is_rejection(&error) && item.reduce(&error) => again.push(item),
                 Err(error) => {
                     failed.insert(item.batch.number);
                     round.error = Some(self.note_failure(&error));
                 }
             }
         }
-        Ok(rejected)
-    }
-
-    /// Builds the form of each item that is to be sent, without the contents that were erased.
-    async fn prepare<'a>(
-        &mut self,
-        items: Vec<OutgoingRecord<'a>>,
-        is_in_sync: bool,
-        round: &mut Round,
-    ) -> Result<Vec<(OutgoingRecord<'a>, ParsedRecord)>, Error> {
-        let mut outgoing = Vec::with_capacity(items.len());
-        for mut item in items {
-            let record = item.build(&self.client);
-            match item.reason.clone() {
-                Some(reason) if item.batch.origin == Origin::Retry => {
-                    round.dead_letters.push(item.whole_letter(reason));
-                }
-                _ => outgoing.push((item, record)),
-            }
-        }
-
-        // Erasures and duplicates are looked up in the case that a record ends up in.
-        let joining = Joining {
-            may_repeat: outgoing.iter().any(|(item, _)| !item.is_new(is_in_sync)),
-            may_wait: self.packer.is_none(),
-        };
-        let records: Vec<_> = outgoing.iter_mut().map(|(_, parsed)| parsed).collect();
-        for warning in join_parsed(&self.client, records, joining).await? {
-            tracing::warn!("{warning}");
-        }
-
-        // If only searching fails, recording goes on, and `settle` catches up later.
-        if let Some(oldest) = outgoing.iter().map(|(item, _)| item.since).min()
-            && let Err(error) = self.erasures.refresh(oldest).await
-            && error.fault() == Fault::World
-        {
-            return Err(error);
-        }
-
-        let mut waiting = Vec::with_capacity(outgoing.len());
-        for (item, parsed) in &outgoing {
-            let record = WaitingRecord::new(&parsed.record, item.since);
-            self.erasures.note_persons(&record);
-            waiting.push(record);
-        }
-
-        for ((item, parsed), waiting) in outgoing.iter_mut().zip(waiting) {
-            let record = &mut parsed.record;
-            if let Some(roles) = self.erasures.erased_roles(&waiting).await? {
-                item.erased = Some(roles);
-            }
-            match &item.erased {
-                // A stand-in has the original's contents under roles of its own.
-                Some(_) if item.stand_in.is_some() => self.erasures.redact(record, &[]),
-                Some(roles) => self.erasures.redact(record, roles),
-                None => {}
-            }
-        }
-        Ok(outgoing)
-    }
-
-    /// Drops the records that the ledger already has.
-    async fn without_duplicates<'a>(
-        &mut self,
-        mut outgoing: Vec<(OutgoingRecord<'a>, ParsedRecord)>,
-        is_in_sync: bool,
-        round: &mut Round,
-    ) -> Result<Vec<(OutgoingRecord<'a>, ParsedRecord)>, Error> {
-        let uncertain: Vec<_> = outgoing
-            .iter()
-            .filter(|(item, _)| !item.is_new(is_in_sync))
-            .flat_map(|(item, record)| item.under_each_subject(record))
-            .collect();
-        if uncertain.is_empty() {
-            return Ok(outgoing);
-        }
-
-        let mut duplicates = self.duplicates.find_parsed(&uncertain).await?.into_iter();
-        outgoing.retain(|(item, _)| {
-            if item.is_new(is_in_sync) {
-                return true;
-            }
-
-            // There is a result for each subject. Consume them all, to stay aligned with the items.
-            let subject_count = 1 + item.earlier_subjects().len();
-            let results: Vec<bool> = duplicates.by_ref().take(subject_count).collect();
-            let is_duplicate = results.contains(&true);
-
-            // The process may have died between adding the stand-in and storing the dead letter.
-            if is_duplicate && !is_in_sync {
-                round.dead_letters.extend(item.dead_letter());
-            }
-            !is_duplicate
-        });
-        Ok(outgoing)
-    }
-
-    /// Drops the numbered records that the ledger has under another number, because a caller has
-    /// sent them again. Their number is recorded by itself, or it would look like a loss.
-    async fn without_repeated_requests<'a>(
-        &mut self,
-        outgoing: Vec<(OutgoingRecord<'a>, ParsedRecord)>,
-    ) -> Result<Vec<(OutgoingRecord<'a>, ParsedRecord)>, Error> {
-        let numbered = outgoing
-            .iter()
-            .filter(|(item, _)| item.is_numbered_request());
-        let requests: Vec<_> = numbered.map(|(_, parsed)| without_number(parsed)).collect();
-        if requests.is_empty() {
-            return Ok(outgoing);
-        }
-
-        let mut repeats = self.duplicates.find_parsed(&requests).await?.into_iter();
-        let mut kept = Vec::with_capacity(outgoing.len());
-        for (item, parsed) in outgoing {
-            if !item.is_numbered_request() || repeats.next() != Some(true) {
-                kept.push((item, parsed));
-                continue;
-            }
-
-            let source = field::SOURCE
-                .read(&parsed.record.record)
-                .unwrap_or_default();
-            let number = PendingRecord::repeated_request(source, item.batch.number);
-            let schema = candor_records::schema_of(&number.kind);
-            let number = JournaledRecord::from(number)
-                .parse(&schema, self.client.privacy_policy())
-                .expect("invariant: a record with only a gateway's name and a number is valid");
-            let is_recorded = self
-                .duplicates
-                .find_parsed(slice::from_ref(&number))
-                .await?;
-            if is_recorded == [false] {
-                kept.push((item, number));
-            }
-        }
-        Ok(kept)
+        Ok(again)
     }
 }
 
@@ -390,6 +240,7 @@ impl<'a> OutgoingRecord<'a> {
             omits_person: false,
             reason: None,
             erased: None,
+            is_repeated: false,
             derived: None,
         })
     }
@@ -407,33 +258,49 @@ impl<'a> OutgoingRecord<'a> {
             && self.batch.schema.is_none()
             && self.batch.number < FIRST_INGEST_NUMBER
             && self.stand_in.is_none()
+            && !self.is_repeated
     }
 
     /// Returns the form of the record that is to be sent next.
-    fn build(&mut self, client: &Client) -> ParsedRecord {
-        let mut parsed = self.build_as_stored(client);
+    fn build(&mut self, client: &Client, is_in_sync: bool) -> Outgoing {
+        let mut parsed = if self.is_repeated {
+            self.build_number(client)
+        } else {
+            self.build_as_stored(client)
+        };
+
         self.derived = DerivedSubjects::detect(&parsed.record.subject, self.pending, client);
+        let mut earlier_subjects = Vec::new();
         if let Some(derived) = &self.derived {
             parsed.record.subject = derived.subject.clone();
+            earlier_subjects.clone_from(&derived.earlier);
         }
-        parsed
-    }
 
-    fn earlier_subjects(&self) -> &[Subject] {
-        self.derived
-            .as_ref()
-            .map_or(&[], |derived| &derived.earlier)
-    }
-
-    /// Returns the forms of a record that the ledger may have already.
-    fn under_each_subject(&self, parsed: &ParsedRecord) -> Vec<ParsedRecord> {
-        let under = |subject: &Subject| {
-            let mut moved = parsed.clone();
-            moved.record.subject = subject.clone();
-            moved
+        let queued = Queued {
+            since: self.since,
+            may_be_recorded: !self.is_new(is_in_sync),
+            earlier_subjects,
+            is_numbered_request: self.is_numbered_request(),
+            is_stand_in: self.stand_in.is_some(),
+            erased: self.erased.clone(),
         };
-        let subjects = std::iter::once(&parsed.record.subject).chain(self.earlier_subjects());
-        subjects.map(under).collect()
+        Outgoing {
+            parsed,
+            attempt: Attempt::Queued(queued),
+            is_decided: true,
+        }
+    }
+
+    /// Builds the record that uses up the number of a repeated request.
+    fn build_number(&self, client: &Client) -> ParsedRecord {
+        let source = self.pending.fields().get(field::SOURCE.name());
+        let source = source.and_then(|name| name.as_str()).unwrap_or_default();
+        let number = PendingRecord::repeated_request(source, self.batch.number);
+
+        let schema = candor_records::schema_of(&number.kind);
+        JournaledRecord::from(number)
+            .parse(&schema, client.privacy_policy())
+            .expect("invariant: a record with only a gateway's name and a number is valid")
     }
 
     /// Builds the record or its stand-in, before a derived decision ID is keyed.
@@ -624,12 +491,6 @@ impl<'a> OutgoingRecord<'a> {
         }
         (self.batch.number, letter)
     }
-}
-
-fn without_number(parsed: &ParsedRecord) -> ParsedRecord {
-    let mut parsed = parsed.clone();
-    remove_number(&mut parsed.record.record);
-    parsed
 }
 
 fn content_bytes(record: &NewRecord) -> usize {

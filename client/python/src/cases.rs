@@ -4,7 +4,7 @@ use candor_client::internal::ClientExt as _;
 use candor_client::{Client, Error, Recorded, Search};
 use candor_ledger::entry::{Entry, Subject};
 use candor_records::case::Case;
-use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::schema::field;
 use candor_records::record::view::Record;
 use candor_records::value::label::Label;
 
@@ -47,14 +47,12 @@ fn labels_in_case(decision: &Entry, found: &[Recorded]) -> Option<RawLabels> {
         return None;
     }
 
-    let outcome = case
-        .records_of(RecordKind::Outcome)
-        .rfind(|outcome| outcome.has(field::TRUTH));
     Some((
         to_raw(Record::of(decision)?.get(field::PREDICTION)),
         to_raw(case.result()),
         to_raw(case.truth()),
-        outcome.map(|outcome| outcome.occurred().to_string()),
+        case.true_outcome()
+            .map(|outcome| outcome.occurred().to_string()),
     ))
 }
 

@@ -138,11 +138,12 @@ impl Connection {
 
     /// Runs the intake under this connection's privacy policy. Digests that the package has computed
     /// itself are not kept as a caller's are.
-    fn draft(&self, record: RawRecord, has_own_digests: bool) -> Draft {
+    fn draft(&self, record: RawRecord, has_own_digests: bool, is_decided: bool) -> Draft {
         if has_own_digests {
-            return Draft::new(record, &without_digest_copies(&self.settings.privacy));
+            let policy = without_digest_copies(&self.settings.privacy);
+            return Draft::new(record, &policy, is_decided);
         }
-        Draft::new(record, &self.settings.privacy)
+        Draft::new(record, &self.settings.privacy, is_decided)
     }
 
     fn fingerprint(&self, py: Python<'_>, fields: &Fields) -> PyResult<String> {

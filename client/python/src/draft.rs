@@ -33,6 +33,8 @@ pub(crate) struct Draft {
     #[pyo3(get)]
     fields: String,
     contents: Vec<NewContent>,
+    /// Whether it reports something that has happened already, so that a mistake in it is mended.
+    pub(crate) is_decided: bool,
     /// An error is reported when the record is added, in its place among the outcomes.
     pub(crate) parsed: Result<ParsedRecord, Error>,
 }
@@ -42,7 +44,7 @@ impl Draft {
     /// The record as it was passed.
     #[getter]
     fn raw(&self) -> RawRecord {
-        let [subject, kind, schema, fields] = self.identity();
+        let [subject, kind, schema, fields] = self.texts();
         let contents = self.contents.iter().cloned();
         let contents =
             contents.map(|content| (content.role, content.media_type, content.value.into()));
@@ -52,14 +54,22 @@ impl Draft {
     /// Returns the warnings of the intake, except that the field `permanent` is stored permanently.
     #[pyo3(signature = (permanent = None))]
     fn warnings(&self, permanent: Option<&str>) -> Vec<String> {
-        self.parsed
+        let Ok(parsed) = &self.parsed else {
+            return Vec::new();
+        };
+
+        let mut warnings: Vec<_> = parsed
+            .warnings
             .iter()
-            .flat_map(|parsed| &parsed.warnings)
             .filter(|warning| {
                 permanent.is_none() || warning.permanent_field.as_deref() != permanent
             })
             .map(|warning| warning.text.clone())
-            .collect()
+            .collect();
+        if self.is_decided {
+            warnings.extend(parsed.mended_mistakes());
+        }
+        warnings
     }
 
     /// Returns the reason why the record is invalid, if it is.
@@ -72,7 +82,7 @@ impl Draft {
 }
 
 impl Draft {
-    pub(crate) fn new(raw: RawRecord, policy: &PrivacyPolicy) -> Self {
+    pub(crate) fn new(raw: RawRecord, policy: &PrivacyPolicy, is_decided: bool) -> Self {
         let (subject, kind, schema, fields, contents) = raw;
         let contents: Vec<_> = contents
             .into_iter()
@@ -99,17 +109,17 @@ impl Draft {
             schema,
             fields,
             contents,
+            is_decided,
             parsed,
         }
     }
 
-    /// Returns what equal records have in common. Contents are not compared.
-    pub(crate) fn identity(&self) -> [String; 4] {
+    fn texts(&self) -> [String; 4] {
         [&self.subject, &self.kind, &self.schema, &self.fields].map(String::clone)
     }
 
     pub(crate) fn to_spool_record(&self, deduplicate: bool) -> SpoolRecord {
-        let [subject, kind, schema, fields] = self.identity();
+        let [subject, kind, schema, fields] = self.texts();
         let mut record = SpoolRecord::new(subject, kind, schema, fields);
         record.deduplicate = deduplicate;
         for content in self.contents.iter().cloned() {

@@ -41,7 +41,7 @@ mod _candor {
     #[pymodule_export]
     use crate::results::{AuditTrail, Recorded, SearchPage};
     #[pymodule_export]
-    use crate::schema::{describe_credential, field_warnings, subject_warning};
+    use crate::schema::{field_warnings, is_credential};
     #[pymodule_export]
     use crate::termination::after_fork;
 

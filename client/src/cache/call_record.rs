@@ -120,7 +120,7 @@ impl CallRecord {
             let whole = record
                 .clone()
                 .with(role::ANSWER, &answer.media_type, answer.value.clone());
-            match client.add_record(whole, options).await {
+            match client.add_decided(&whole, options).await {
                 Err(error) if is_too_large(&error) => {
                     tracing::warn!(problem = %error, "a call is recorded without its answer");
                     answer.is_left_out = true;
@@ -128,7 +128,7 @@ impl CallRecord {
                 added => return added.map(drop),
             }
         }
-        client.add_record(record, options).await.map(drop)
+        client.add_decided(&record, options).await.map(drop)
     }
 }
 

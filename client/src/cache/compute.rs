@@ -279,10 +279,11 @@ impl Computation {
     /// Stores the output, or reads the one that is stored.
     async fn offer(&self, media_type: &str, output: &Bytes) -> Result<Answer<Bytes>, Error> {
         let (input_tokens, output_tokens) = token_counts(output);
+        let case = self.record.as_ref().map(CallRecord::case);
         let options = SetOptions {
             media_type: Some(media_type.to_owned()),
             told: Metadata {
-                decision: self.record.as_ref().map(CallRecord::case),
+                decision: case.map(|id| self.client.storable_id(&id)),
                 input_tokens,
                 output_tokens,
                 latency_ms: u64::try_from(self.started.elapsed().as_millis()).ok(),

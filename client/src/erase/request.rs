@@ -369,6 +369,7 @@ impl ErasureRequest {
             record,
             contents: Vec::new(),
             originals: None,
+            is_imported: false,
         }
     }
 }

@@ -1,7 +1,6 @@
 //! The methods of [`Client`] that only Candor's own programs need. Each is described where it is
 //! defined.
 
-use std::borrow::BorrowMut;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
 use std::path::Path;
@@ -44,8 +43,8 @@ use crate::request::parsed::ParsedRecord;
 use crate::write::stored_form::StoredForm;
 use crate::{
     AnchorOptions, Attested, AuditTrail, Caller, CaseSet, ChangeOptions, Client, ComputeOptions,
-    Error, Fields, Gap, HoldChange, IndexOptions, LocalLedger, NewRecord, PreparedRecords,
-    RecordContent, Recorded, Revoked, Search, SearchPage, SetItem, Story, VerifiedCheckpoint,
+    Error, Fields, Gap, HoldChange, IndexOptions, LocalLedger, NewRecord, RecordContent, Recorded,
+    Revoked, Search, SearchPage, SetItem, Story, VerifiedCheckpoint,
 };
 
 #[forward_to(Client)]
@@ -151,7 +150,6 @@ pub trait ClientExt {
         bundle: &mut Bundle,
         anchors: Option<&AnchorOptions>,
     ) -> Result<Seq, Error>;
-    async fn move_to_cases(&self, records: &mut [impl BorrowMut<NewRecord>]) -> Result<(), Error>;
     async fn turn_cases(&self, turns: &BTreeSet<TurnId>)
     -> Result<BTreeMap<TurnId, String>, Error>;
     async fn wait_for_turn_cases(
@@ -159,21 +157,12 @@ pub trait ClientExt {
         turns: BTreeSet<TurnId>,
     ) -> Result<BTreeMap<TurnId, String>, Error>;
     async fn removal_progress(&self) -> Result<BTreeMap<u64, Option<RemovalProgress>>, Error>;
-    async fn add_parsed(
-        &self,
-        records: Vec<ParsedRecord>,
-        options: ChangeOptions,
-    ) -> Vec<Result<Recorded, Error>>;
     fn parse_record(&self, record: &NewRecord) -> ParsedRecord;
-    fn prepare_stored(
-        &self,
-        records: impl Iterator<Item = (NewRecord, StoredForm)>,
-    ) -> PreparedRecords;
     fn parsed_ledger_fields(&self, parsed: &ParsedRecord) -> Object;
     async fn await_committed(&self) -> Result<(), Error>;
     async fn read_barrier(&self) -> Result<(), Error>;
     fn check_opens(&self, seq: Seq, stored: RecordContent) -> Result<(), Error>;
-    fn is_parsed_recorded_in(&self, parsed: &ParsedRecord, entry: &Entry) -> bool;
+    fn storable_id(&self, id: &str) -> String;
     async fn record_expiry(
         &self,
         record: &ExpiryRecord,

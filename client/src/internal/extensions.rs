@@ -18,16 +18,12 @@ use candor_records::transcript::Transcript;
 
 #[cfg(feature = "page")]
 use crate::PageError;
-use crate::request::parsed::ParsedRecord;
 use crate::transport::call::LastFailure;
 use crate::write::order::BatchSequence;
-use crate::write::rows::check::returns::{ExportSurvey, Repetition};
-use crate::write::stored_form::StoredForm;
 use crate::{
-    AnchorOptions, Candidate, CandidateReview, CaseSet, Deduplicator, Delivery, ErasureGuard,
-    ErasureTarget, Error, Fields, Follower, ImportCheck, ImportedFile, NewRecord, Parameters,
-    PersonIds, PreparedRecords, RangeReader, Recorded, RowChange, RowConflict, SetItem, Source,
-    Story, Unproven,
+    AnchorOptions, Candidate, CandidateReview, CaseSet, Delivery, ErasureGuard, ErasureTarget,
+    Error, Fields, Follower, ImportCheck, NewRecord, Parameters, PersonIds, PreparedRecords,
+    RangeReader, Recorded, SetItem, Source, Story, Unproven,
 };
 
 #[forward_to(AnchorOptions)]
@@ -47,11 +43,6 @@ pub trait CandidateReviewExt {
 #[forward_to(CaseSet)]
 pub trait CaseSetExt {
     fn ensure_single(&self) -> Result<(), Error>;
-}
-
-#[forward_to(Deduplicator)]
-pub trait DeduplicatorExt {
-    async fn find_parsed(&mut self, records: &[ParsedRecord]) -> Result<Vec<bool>, Error>;
 }
 
 #[forward_to(Delivery)]
@@ -85,39 +76,6 @@ pub trait FollowerExt {
 #[forward_to(ImportCheck)]
 pub trait ImportCheckExt {
     fn has_kind(&self, record: &NewRecord) -> bool;
-    fn conflict_in_form(
-        &self,
-        record: &NewRecord,
-        form: &StoredForm,
-        file: ImportedFile,
-    ) -> Option<RowConflict>;
-    fn change_in_form(
-        &self,
-        record: &NewRecord,
-        form: &StoredForm,
-        file: ImportedFile,
-    ) -> Option<RowChange>;
-    fn accept_in_form(&mut self, record: &NewRecord, form: &StoredForm, file: ImportedFile);
-    fn survey(
-        &self,
-        survey: &mut ExportSurvey,
-        record: &NewRecord,
-        file: ImportedFile,
-        is_new: bool,
-    );
-    fn repetition(
-        &self,
-        survey: &ExportSurvey,
-        record: &NewRecord,
-        file: ImportedFile,
-    ) -> Repetition;
-    fn has_new_value(
-        &self,
-        survey: &ExportSurvey,
-        record: &NewRecord,
-        form: &StoredForm,
-        file: ImportedFile,
-    ) -> bool;
 }
 
 #[forward_to(NewRecord)]
@@ -125,8 +83,6 @@ pub trait NewRecordExt {
     fn explain_missing(&self, violations: &mut [candor_records::Violation]);
     fn write<'w>(&self, writer: &'w mut Writer) -> &'w mut Writer;
     fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed>;
-    #[must_use]
-    fn as_released(&self) -> Self;
     #[must_use]
     fn with_policy(&self, policy: &PrivacyPolicy) -> Self;
 }

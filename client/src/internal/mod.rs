@@ -46,6 +46,7 @@ pub use crate::record::flush::FlushProgress;
 pub use crate::record::packed::{ContentReader, StoredContent};
 use crate::record::person::Gap;
 pub use crate::record::repeats::Precedent;
+pub use crate::record::search::{ANY_KIND, search_for};
 pub use crate::record::turn::LinkSecret;
 pub use crate::request::parsed::{GivenRecord, ParsedRecord};
 pub use crate::request::{confirm, forms};
@@ -63,13 +64,17 @@ use crate::scope::{Scope, inventory_of};
 use crate::source::Source;
 pub use crate::transport::call::LastFailure;
 pub use crate::transport::followed::Followed;
+pub use crate::write::attempt::{Attempt, Outgoing, Queued};
 pub use crate::write::barrier::Retries;
-pub use crate::write::known::remove_number;
+pub use crate::write::keys::apply_key;
 pub use crate::write::order::BatchSequence;
-pub use crate::write::packer::Packer;
-pub use crate::write::place::chats::{Joining, join_parsed, move_to_cases, typed_id_key};
-pub use crate::write::rows::check::{ExportSurvey, Repetition, UnmatchedOutcomes};
+pub use crate::write::place::chats::typed_id_key;
+pub use crate::write::rows::frame::{AddedFrame, add_frame};
+pub use crate::write::rows::{
+    Disposition, EarlierForms, OnChange, Pass, Position, RowSource, RowWriter,
+};
 pub use crate::write::stored_form::StoredForm;
+pub use crate::write::writer::{Stored, Writer, Written};
 
 #[forward_to(crate::access)]
 pub fn token_hash(token: &str) -> [u8; 32];

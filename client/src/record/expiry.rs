@@ -25,6 +25,7 @@ impl Client {
             record: record.to_object(),
             contents: Vec::new(),
             originals: None,
+            is_imported: false,
         };
         self.add_verbatim(record, options).await
     }

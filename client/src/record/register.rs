@@ -201,6 +201,7 @@ impl Client {
             record: change.to_object(),
             contents: Vec::new(),
             originals: None,
+            is_imported: false,
         };
         let recorded = self.add_verbatim(record, options).await?;
         self.inner.register.add(recorded.entry.clone());

@@ -44,6 +44,7 @@ impl Client {
             record,
             contents,
             originals: None,
+            is_imported: false,
         };
         self.add_verbatim(record, ChangeOptions::default()).await
     }

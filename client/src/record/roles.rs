@@ -36,6 +36,7 @@ impl Client {
             record: change.to_object(),
             contents: Vec::new(),
             originals: None,
+            is_imported: false,
         };
         self.add_verbatim(record, ChangeOptions::default()).await
     }

@@ -56,7 +56,7 @@ const REQUESTS_MAX: usize = 16;
 pub(crate) const SEARCHES_MAX: usize = 256;
 
 /// Stands for a kind where the records of all kinds are compared.
-pub(crate) const ANY_KIND: &str = "";
+pub const ANY_KIND: &str = "";
 
 /// Maximum searches in one `BatchFind`.
 const BATCH_MAX: usize = 1_024;
@@ -363,11 +363,10 @@ impl Client {
             |name: &Option<String>| name.as_deref().map(spellings).unwrap_or_default();
 
         let mut searches = vec![search.clone()];
-        expand_searches(
-            &mut searches,
-            &spellings_if_set(&search.decision),
-            |search| &mut search.decision,
-        );
+        let cases = search.decision.as_deref().map(|id| self.case_names(id));
+        expand_searches(&mut searches, &cases.unwrap_or_default(), |search| {
+            &mut search.decision
+        });
         expand_searches(
             &mut searches,
             &spellings_if_set(&search.trace_id),
@@ -570,7 +569,7 @@ fn to_wire(search: &Search, page_size: u32) -> wire::FindRequest {
 }
 
 /// Returns the search for the records of one kind about a decision or model.
-pub(crate) fn search_for((subject, kind): &(Subject, String)) -> Search {
+pub fn search_for((subject, kind): &(Subject, String)) -> Search {
     let mut search = Search {
         kind: if kind == ANY_KIND {
             None

@@ -46,6 +46,7 @@ impl Client {
             ]),
             contents: Vec::new(),
             originals: None,
+            is_imported: false,
         };
         self.add_verbatim(record, ChangeOptions::default()).await
     }

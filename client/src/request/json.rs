@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use candor_ledger::canonical::Value;
+use candor_records::value::json::NUMBER_KEY;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
 /// A JSON value. `2048` and `2048.0` are the same number.
@@ -83,7 +84,7 @@ impl<'de> Visitor<'de> for JsonVisitor {
     fn visit_f64<E: Error>(self, number: f64) -> Result<Json, E> {
         /// 2^63. Larger integers arrive rounded, so two different seeds could compare equal.
         const ROUNDED: f64 = 9_223_372_036_854_775_808.0;
-        if number.abs() >= ROUNDED {
+        if number.is_nan() || number.abs() >= ROUNDED {
             return Err(E::custom("a number needs more than 64 bits"));
         }
 
@@ -113,6 +114,12 @@ impl<'de> Visitor<'de> for JsonVisitor {
             }
             members.insert(name, value);
         }
-        Ok(Json::Object(members))
+
+        match members.get(NUMBER_KEY) {
+            Some(Json::Text(number)) if members.len() == 1 => {
+                self.visit_f64(number.parse().map_err(A::Error::custom)?)
+            }
+            _ => Ok(Json::Object(members)),
+        }
     }
 }

@@ -1,7 +1,6 @@
 //! A record between the intake and the wire: its fields are read once, and divided by the client's
 //! privacy policy.
 
-use std::borrow::{Borrow, BorrowMut};
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -9,6 +8,7 @@ use candor_ledger::canonical::Object;
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::FieldError;
 use candor_records::import::intake::{self, Intake};
+use candor_records::record::credentials;
 use candor_records::record::privacy::{PrivacyPolicy, intake_policy};
 use candor_records::record::warnings::Warning;
 use candor_records::value::json::{self, ExactMembers};
@@ -41,8 +41,6 @@ pub struct ParsedRecord {
     pub compressed: BTreeMap<String, Bytes>,
     /// The permanent fields that earlier releases stored for the same call, where they differ.
     pub(crate) released_fields: Vec<Object>,
-    /// Whether it was looked up already if it belongs to a chat.
-    pub(crate) is_placed: bool,
 }
 
 impl GivenRecord<'_> {
@@ -106,12 +104,35 @@ impl ParsedRecord {
         }
         warnings.extend(intake.erasable_warnings(policy));
 
+        if record.mask_credentials() {
+            warnings.push(Warning::new(credentials::REPLACED));
+        }
+
         Self {
-            record,
             warnings,
             released_fields,
-            is_placed: false,
+            ..Self::unchecked(record)
+        }
+    }
+
+    /// Takes a record as it is.
+    pub(crate) fn unchecked(record: NewRecord) -> Self {
+        Self {
+            record,
+            warnings: Vec::new(),
+            released_fields: Vec::new(),
             compressed: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the part by which an earlier copy is recognised.
+    pub(crate) fn without_contents(&self) -> Self {
+        let NewRecord { kind, schema, .. } = &self.record;
+        let subject = self.record.subject.clone();
+        let record = NewRecord::exact(subject, kind, schema, self.record.record.clone());
+        Self {
+            released_fields: self.released_fields.clone(),
+            ..Self::unchecked(record)
         }
     }
 }
@@ -122,18 +143,6 @@ impl NewRecord {
     pub fn warnings(&self, policy: &PrivacyPolicy) -> Vec<String> {
         let warnings = ParsedRecord::from_public(self, policy).warnings;
         warnings.into_iter().map(|warning| warning.text).collect()
-    }
-}
-
-impl Borrow<NewRecord> for ParsedRecord {
-    fn borrow(&self) -> &NewRecord {
-        &self.record
-    }
-}
-
-impl BorrowMut<NewRecord> for ParsedRecord {
-    fn borrow_mut(&mut self) -> &mut NewRecord {
-        &mut self.record
     }
 }
 

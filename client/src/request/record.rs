@@ -1,5 +1,6 @@
 //! New records about a decision or a model, and record searches.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -10,8 +11,9 @@ use candor_ledger::internal::search_names;
 use candor_ledger::rules::{Index, model_name, names};
 use candor_records::import::intake::{self, Intake};
 pub(crate) use candor_records::packing::KEY_ROLE;
+use candor_records::record::credentials;
 use candor_records::record::privacy::{ERASABLE_FIELDS_ROLE, PrivacyPolicy};
-use candor_records::record::schema::RecordFields;
+use candor_records::record::schema::{CaptureMethod, RecordFields, RecordKind, field};
 use candor_records::value::json::{Exact, ExactMembers, parse_fields};
 use candor_records::{MappedRecord, schema_of};
 use serde::de::IgnoredAny;
@@ -34,6 +36,8 @@ pub struct NewRecord {
     pub contents: Vec<NewContent>,
     /// [`Intake::originals`], for the client: the constructors cannot know its policy. Never sent.
     pub(crate) originals: Option<String>,
+    /// Whether it comes from [`NewRecord::imported`].
+    pub(crate) is_imported: bool,
 }
 
 /// Erasable bytes that belong to a record.
@@ -76,7 +80,8 @@ impl NewRecord {
     /// The schema decides which numbers are text, and names get one spelling. `person` may be a
     /// list. Aliases such as `modelId` become the schema's names. Free text, `features` and
     /// recognisably personal fields move to one erasable content with the role `texts`. The client
-    /// applies its own [`PrivacyPolicy`] again when it adds the record.
+    /// applies its own [`PrivacyPolicy`] again when it adds the record, and replaces a credential among
+    /// those fields with a placeholder.
     ///
     /// # Errors
     /// [`FieldError`] if the text is not a JSON object or the ledger cannot store it.
@@ -126,7 +131,37 @@ impl NewRecord {
                 structure => record.with(role, JSON, structure.to_string()),
             };
         }
+        record.is_imported = true;
+        record.mask_credentials();
         Ok(record.with_originals(&intake))
+    }
+
+    /// Keeps readers from taking a record with a `source_id` for an import's.
+    pub(crate) fn mark_as_live(&mut self) {
+        // A retraction with a `capture` counts for nothing, and a stand-in reports no event.
+        let is_exempt = self.kind == RecordKind::ImportRetraction || self.kind == RecordKind::Unfit;
+        let fields = &mut self.record;
+        let looks_imported =
+            field::SOURCE_ID.read(fields).is_some() && field::CAPTURE.raw().read(fields).is_none();
+        if looks_imported && !self.is_imported && !is_exempt {
+            let capture = CaptureMethod::Sdk.name();
+            fields.insert(field::CAPTURE.name().to_owned(), capture.into());
+        }
+    }
+
+    /// Replaces the credentials among the erasable fields and in a decision's input. Returns whether
+    /// there were any.
+    pub(super) fn mask_credentials(&mut self) -> bool {
+        let mut has_any = false;
+        for content in &mut self.contents {
+            if [ERASABLE_FIELDS_ROLE, "fields", "input"].contains(&content.role.as_str())
+                && let Cow::Owned(masked) = credentials::mask_in_data(&content.value)
+            {
+                content.value = masked.into();
+                has_any = true;
+            }
+        }
+        has_any
     }
 
     pub(super) fn from_intake(
@@ -160,6 +195,7 @@ impl NewRecord {
             record,
             contents: Vec::new(),
             originals: None,
+            is_imported: false,
         }
     }
 
@@ -241,11 +277,17 @@ impl NewRecord {
         Exact::parse_members(self.json_content(ERASABLE_FIELDS_ROLE)?)
     }
 
-    pub(super) fn has_typed_erasable_field(&self, intake: &Intake<'_>) -> bool {
+    /// Returns the names of the erasable fields, without parsing their values.
+    pub(crate) fn erasable_names(&self) -> Vec<String> {
         let text = self.json_content(ERASABLE_FIELDS_ROLE).unwrap_or("{}");
         #[expect(clippy::zero_sized_map_values, reason = "a set would parse a list")]
         let names: BTreeMap<String, IgnoredAny> = serde_json::from_str(text).unwrap_or_default();
-        names.keys().any(|name| intake.is_typed(name))
+        names.into_keys().collect()
+    }
+
+    pub(super) fn has_typed_erasable_field(&self, intake: &Intake<'_>) -> bool {
+        let names = self.erasable_names();
+        names.iter().any(|name| intake.is_typed(name))
     }
 
     pub(super) fn remove_erasable_fields(&mut self) {

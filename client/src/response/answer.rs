@@ -34,7 +34,7 @@ pub enum AnswerSource {
     /// This call computed it, and the ledger refused to cache it: the same output is revoked or
     /// erased, or the model is retired.
     Barred(Error),
-    /// The call could not be recorded. Only [`Recording::BestEffort`](crate::Recording::BestEffort)
+    /// The ledger has not confirmed the call. Only [`Recording::BestEffort`](crate::Recording::BestEffort)
     /// returns such an answer.
     Unrecorded(Error),
 }
@@ -49,14 +49,22 @@ pub enum ComputeError<E> {
     /// The lookup failed, or could not be recorded. Nothing was computed.
     #[error(transparent)]
     Ledger(#[from] Error),
-    /// The output was computed, but could not be recorded.
-    #[error("the output was computed, but not recorded: {cause}")]
+    /// The output was computed, but the ledger has not confirmed it. If the cause is
+    /// [`Error::OutcomeUnknown`], it may be recorded all the same.
+    #[error("the output was computed, but {}: {cause}", describe_failure(cause))]
     NotRecorded {
         /// The output, for which the caller may have paid.
         output: Bytes,
         /// The reason.
         cause: Error,
     },
+}
+
+fn describe_failure(cause: &Error) -> &'static str {
+    match cause {
+        Error::OutcomeUnknown { .. } => "the ledger cannot tell yet whether it is recorded",
+        _ => "recording the call has failed",
+    }
 }
 
 /// A type that `get_or_compute` can store and return.
@@ -111,7 +119,10 @@ impl Cacheable for serde_json::Value {
     const MEDIA_TYPE: &'static str = "application/json";
 
     fn into_bytes(self) -> Bytes {
-        self.to_string().into()
+        // With `preserve_order`, equal values would otherwise be different outputs.
+        let mut value = self;
+        value.sort_all_objects();
+        value.to_string().into()
     }
 
     fn from_bytes(bytes: Bytes) -> Option<Self> {

@@ -45,6 +45,8 @@ const FIRST_PAGE_SIZE: u32 = 64;
 #[derive(Clone, Debug, Default)]
 pub struct CaseSet {
     id: String,
+    /// The names that its own case may have.
+    own: Vec<String>,
     members: Vec<CaseMember>,
     /// The cases that records have joined which were added under the ID, each with those records.
     joined: Vec<CaseMember>,
@@ -271,6 +273,7 @@ impl CaseSet {
         session.retain(|name| name_problem(name).is_none());
         Self {
             id: typed.to_owned(),
+            own: client.case_names(typed),
             typed: client.typed_id_keys(typed),
             session,
             ..Self::default()
@@ -278,7 +281,7 @@ impl CaseSet {
     }
 
     fn searches(&self) -> Lookup<NextPage> {
-        let mut own = spellings(&self.id);
+        let mut own = self.own.clone();
         own.retain(|name| name_problem(name).is_none());
         let ids = self.session.iter().map(|name| id_name(name));
         let names: BTreeSet<_> = self.session.iter().chain(&self.typed).collect();

@@ -132,6 +132,7 @@ pub(crate) async fn record(
         record: fields,
         contents: Vec::new(),
         originals: None,
+        is_imported: false,
     };
     let client = client.clone().with_permanent_fields(&permanent);
     Box::pin(client.add_record(record, ChangeOptions::default())).await?;

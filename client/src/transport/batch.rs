@@ -46,6 +46,14 @@ impl Plan {
         }
     }
 
+    /// Replaces the new IDs of those items that must have a certain one.
+    pub(crate) fn with_ids(mut self, ids: impl Iterator<Item = Option<RequestId>>) -> Self {
+        for (tracked, id) in self.ids.iter_mut().zip(ids) {
+            tracked.id = id.unwrap_or(tracked.id);
+        }
+        self
+    }
+
     /// For the items of several callers, each of which resends its own.
     pub(crate) fn shared(
         kind: CallKind,

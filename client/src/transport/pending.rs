@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use candor_ledger::entry::{Entry, SemanticMatch, Subject};
 use candor_ledger::fingerprint::Fingerprint;
+use candor_ledger::ids::RequestId;
 use candor_proto::cache_v1 as wire;
 
 use crate::request::item::SetItem;
@@ -46,4 +47,6 @@ pub(crate) struct PreparedRecord {
     pub(crate) text: String,
     pub(crate) len: usize,
     pub(crate) needs: WriteRequirements,
+    /// The ID to send it under, if other attempts have that too.
+    pub(crate) request: Option<RequestId>,
 }

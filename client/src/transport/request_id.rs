@@ -1,16 +1,24 @@
 //! Generates request ids stamped with the ledger time.
 
+use std::convert::Infallible;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use candor_ledger::ids::RequestId;
 use candor_ledger::time::Micros;
+use quick_cache::sync::Cache;
 
 use crate::environment::Environment;
+
+/// An ID must stay shared only while an attempt can be on its way. A search finds older ones.
+const SHARED_MAX: usize = 100_000;
 
 /// A generator of `UUIDv7` ids (RFC 9562 section 5.7) that uses the best known ledger time. The
 /// ledger orders requests by this time and rejects ids that are too far ahead or behind.
 #[derive(Debug, Default)]
 pub(crate) struct RequestIdGenerator {
+    /// The IDs that several attempts share, by the digest of what they write.
+    shared: OnceLock<Cache<[u8; 32], RequestId>>,
     /// Ledger time minus this machine's clock, in microseconds, as of the last response.
     offset_us: AtomicI64,
 }
@@ -30,6 +38,17 @@ impl RequestIdGenerator {
         bytes[6] = 0x70 | (bytes[6] & 0x0f);
         bytes[8] = 0x80 | (bytes[8] & 0x3f);
         RequestId::from_bytes(bytes).expect("invariant: version and variant are set above")
+    }
+
+    /// Returns the same ID for every recent call with this digest, and whether there was one before.
+    pub(crate) fn shared_by(&self, digest: [u8; 32], env: &Environment) -> (RequestId, bool) {
+        let shared = self.shared.get_or_init(|| Cache::new(SHARED_MAX));
+        let mut is_known = true;
+        let Ok(id) = shared.get_or_insert_with(&digest, || {
+            is_known = false;
+            Ok::<_, Infallible>(self.generate(env))
+        });
+        (id, is_known)
     }
 
     /// Updates the offset from the ledger time in a response that just arrived.

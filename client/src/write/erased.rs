@@ -61,6 +61,8 @@ pub struct ErasureGuard {
 #[derive(Clone, Debug)]
 pub struct WaitingRecord {
     subject: Subject,
+    /// The subject that its writer gave it, if it is stored under another.
+    typed: Option<Subject>,
     /// The ID or the key of the session, if a gateway has seen one.
     session: Option<String>,
     persons: Vec<String>,
@@ -86,10 +88,17 @@ impl WaitingRecord {
 
         Self {
             subject: normalize_subject(&record.subject),
+            typed: None,
             session: session.map(str::to_owned),
             persons: persons.map(str::to_owned).collect(),
             since,
         }
+    }
+
+    /// Lets an erasure of the ID that the record was given cover it too.
+    pub(super) fn typed_as(mut self, subject: &Subject) -> Self {
+        self.typed = Some(normalize_subject(subject)).filter(|typed| *typed != self.subject);
+        self
     }
 }
 
@@ -294,9 +303,13 @@ impl ErasureGuard {
         };
         let mut targets = decision_targets(&record.subject, &self.client);
         targets.extend(unnamed_targets(&record.subject, &self.client));
-        if let Some(session) = &record.session {
-            let session = Subject::Decision(session.clone());
-            targets.extend(decision_targets(&session, &self.client));
+        let mut other_ids = Vec::from_iter(record.session.clone());
+        if let Subject::Decision(id) = &record.subject {
+            other_ids.extend(self.client.id_pseudonyms(id));
+        }
+        let others = other_ids.into_iter().map(Subject::Decision);
+        for other in others.chain(record.typed.clone()) {
+            targets.extend(decision_targets(&other, &self.client));
         }
         let requests = targets
             .iter()

@@ -1,16 +1,20 @@
 //! Detects records that are already in the ledger, for callers that may send them twice.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::cell::Cell;
+use std::collections::{BTreeSet, HashMap};
 
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::tenant::{self, COMMITMENT_FIELD, KEY_FIELD};
-use candor_ledger::entry::{Body, Entry, Subject};
+use candor_ledger::entry::{Body, Entry, RecordAdd, Subject};
+use candor_ledger::ids::{RequestId, Seq};
 use candor_macros::compiled_once;
 use candor_records::record::digests::Keyed;
 use candor_records::record::schema::{CaptureMethod, field};
 use futures::future::try_join_all;
 
+use super::mistakes::mend_or_refuse;
+use super::place::{Placing, place};
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::conceal::{conceal, normalize_fields, normalize_subject};
@@ -18,6 +22,7 @@ use crate::record::search::{ANY_KIND, NextPage, SEARCHES_MAX, search_for};
 use crate::request::key_ring::{KeyError, KeyRing};
 use crate::request::parsed::ParsedRecord;
 use crate::request::record::NewRecord;
+use crate::response::recorded::Recorded;
 
 /// Maximum cached digests. Beyond this, the cache is cleared and the ledger is queried again.
 const KNOWN_MAX: usize = 100_000;
@@ -35,6 +40,20 @@ const TELEMETRY_KINDS: [&str; 9] = [
     "user_prompt",
 ];
 
+/// The fields in which a record with a `source_id` may differ from its copy of 0.6.0. That had no
+/// capture, and a logger gave it a risk tier if nobody had stated one.
+const UNSTATED: [(&str, &str); 2] = [("capture", "sdk"), ("risk", "medium")];
+
+/// The digests by which the records of one subject and kind are recognised.
+type Digests = HashMap<[u8; 32], EarlierCopy>;
+
+/// A record that a new one duplicates.
+#[derive(Clone, Copy)]
+pub(super) struct EarlierCopy {
+    /// `None` if it was itself passed as a new one.
+    pub(super) entry: Option<Seq>,
+}
+
 /// A filter that separates new records from duplicates.
 ///
 /// Two records are duplicates if they have the same subject, kind, schema and fields. Contents are
@@ -46,7 +65,7 @@ const TELEMETRY_KINDS: [&str; 9] = [
 pub struct Deduplicator {
     client: Client,
     /// Digests of the known records, by subject and kind.
-    known: HashMap<(Subject, String), HashSet<[u8; 32]>>,
+    known: HashMap<(Subject, String), Digests>,
     len: usize,
     /// The keys that those records name, and that the client lacks.
     foreign_keys: BTreeSet<String>,
@@ -70,22 +89,24 @@ impl Deduplicator {
     /// See [`Error`].
     pub async fn find_duplicates(&mut self, records: &[NewRecord]) -> Result<Vec<bool>, Error> {
         let records = self.parse_all(records).await?;
-        self.find_parsed(&records).await
+        self.fetch(&records).await?;
+        let is_duplicate = |parsed| self.find(parsed).is_some();
+        Ok(records.iter().map(is_duplicate).collect())
     }
 
-    /// Like [`Deduplicator::find_duplicates`], for records that have passed the intake.
-    #[compiled_once]
-    pub(crate) async fn find_parsed(
-        &mut self,
-        records: &[ParsedRecord],
-    ) -> Result<Vec<bool>, Error> {
+    /// Returns the earlier copy of a record that was [fetched](Self::fetch), or else notes the record.
+    pub(super) fn find(&mut self, parsed: &ParsedRecord) -> Option<EarlierCopy> {
         // A shipped log line is one record, whichever release mapped its fields.
-        let by_source = |record: &NewRecord| {
-            let (_, kind) = group_key(record);
-            is_captured(&record.record, CaptureMethod::Shipped) || kind == ANY_KIND
-        };
-        self.fetch(records).await?;
-        Ok(self.find_by(records, by_source, |_| Vec::new()))
+        let (_, kind) = group_key(&parsed.record);
+        let by_source =
+            is_captured(&parsed.record.record, CaptureMethod::Shipped) || kind == ANY_KIND;
+        self.find_by(parsed, by_source, &[])
+    }
+
+    /// Returns the entry in which a request has added a record that was [fetched](Self::fetch).
+    pub(super) fn entry_of(&self, record: &NewRecord, request: RequestId) -> Option<Seq> {
+        let known = self.known.get(&group_key(record))?;
+        known.get(&request_digest(request))?.entry
     }
 
     /// Like [`Deduplicator::find_duplicates`], for the results of [`NewRecord::imported`]. They are
@@ -114,7 +135,9 @@ impl Deduplicator {
             return Err(KeyError::Missing(missing).into());
         }
 
-        Ok(self.find_by(records, |_| true, earlier_forms))
+        let is_duplicate =
+            |(index, parsed)| self.find_by(parsed, true, &earlier_forms(index)).is_some();
+        Ok(records.iter().enumerate().map(is_duplicate).collect())
     }
 
     /// Whether the next check will clear the cache. Records that are new must be added before it.
@@ -126,88 +149,84 @@ impl Deduplicator {
     async fn parse_all(&self, records: &[NewRecord]) -> Result<Vec<ParsedRecord>, Error> {
         let parse = |record| self.client.parse_record(record);
         let mut records: Vec<_> = records.iter().map(parse).collect();
-        self.client.place_repeated(&mut records).await?;
+        let unplaced = records.iter_mut().map(|parsed| &mut parsed.record);
+        place(&self.client, unplaced.collect(), Placing::REPEATED).await?;
+
+        let decided = records.iter_mut().map(|parsed| (parsed, true));
+        mend_or_refuse(&self.client, decided.collect()).await?;
         Ok(records)
     }
 
-    /// Returns, for each record, whether the cache has it, and adds it if not. `by_source` selects
-    /// the records that their source identifies, rather than all their fields.
+    /// Returns the cache's copy of a record, and adds the record if there is none. `by_source` says
+    /// that its source identifies it, rather than all its fields.
     fn find_by(
         &mut self,
-        records: &[ParsedRecord],
-        by_source: impl Fn(&NewRecord) -> bool,
-        earlier_forms: impl Fn(usize) -> Vec<Object>,
-    ) -> Vec<bool> {
+        parsed: &ParsedRecord,
+        by_source: bool,
+        earlier_forms: &[Object],
+    ) -> Option<EarlierCopy> {
+        let record = &parsed.record;
+        let by_fields = |fields: Object| digest(&record.schema, fields);
+        let identity = |fields: Object| match source_digest(&fields) {
+            Some(source) if by_source => source,
+            _ => by_fields(fields),
+        };
+        // If the source identifies it, the other fields need no pseudonyms.
+        let source = only_source(record).filter(|_| by_source);
+        let fields = source.unwrap_or_else(|| record.record.clone());
+
+        let known = self.known.entry(group_key(record)).or_default();
+        let found = Cell::new(None);
+        let is_known = |fields: &Object, identity: &dyn Fn(Object) -> [u8; 32]| {
+            self.client.any_stored_form(record, fields, &|stored| {
+                found.set(known.get(&identity(stored)).copied());
+                found.get().is_some()
+            })
+        };
+        let mut released = parsed.released_fields.iter().filter(|_| !by_source);
+        if !known.is_empty()
+            && (is_known(&fields, &identity)
+                || released.any(|fields| is_known(fields, &identity))
+                || earlier_forms.iter().any(|form| is_known(form, &by_fields)))
+        {
+            return found.get();
+        }
+
         let inner = &*self.client.inner;
-        let key = inner.tenant_key.as_deref();
-        let state = inner.register.known();
-        let fold_case = state.register.folds_case();
-
-        let duplicates = records.iter().enumerate().map(|(index, parsed)| {
-            let record = &parsed.record;
-            let kind = &record.kind;
-            let schema = &record.schema;
-            // If the source identifies it, the other fields need no pseudonyms.
-            let fields = if by_source(record)
-                && let Some(source) = only_source(record)
-            {
-                source
-            } else {
-                record.record.clone()
-            };
-            let identity = |fields: Object| match source_digest(&fields) {
-                Some(source) if by_source(record) => source,
-                _ => digest(schema, fields),
-            };
-
-            let known = self.known.entry(group_key(record)).or_default();
-            let stored = identity(conceal(
-                record,
-                normalize_fields(kind, fields.clone(), fold_case),
-                key,
-                Keyed::All,
-            ));
-
-            let has_any = |fields: &Object, identity: &dyn Fn(Object) -> [u8; 32]| {
-                let is_known = |stored| known.contains(&identity(stored));
-                self.client.any_stored_form(record, fields, &is_known)
-            };
-            let is_known_as_released = || {
-                let mut released = parsed.released_fields.iter();
-                released.any(|fields| has_any(fields, &identity))
-            };
-            let is_duplicate = !known.is_empty()
-                && (has_any(&fields, &identity)
-                    || (!by_source(record) && is_known_as_released())
-                    || earlier_forms(index)
-                        .iter()
-                        .any(|fields| has_any(fields, &|fields| digest(schema, fields))));
-
-            if !is_duplicate {
-                known.insert(stored);
-                self.len += 1;
-            }
-            is_duplicate
-        });
-        duplicates.collect()
+        let fold_case = inner.register.known().register.folds_case();
+        let fields = normalize_fields(&record.kind, fields, fold_case);
+        let stored = conceal(record, fields, inner.tenant_key.as_deref(), Keyed::All);
+        known.insert(identity(stored), EarlierCopy { entry: None });
+        self.len += 1;
+        None
     }
 
     /// Loads what the ledger has about each subject and kind that is not cached yet.
-    async fn fetch(&mut self, records: &[ParsedRecord]) -> Result<(), Error> {
+    pub(super) async fn fetch(
+        &mut self,
+        records: impl IntoIterator<Item = &ParsedRecord>,
+    ) -> Result<(), Error> {
+        let keys = records.into_iter().map(|parsed| group_key(&parsed.record));
+        self.fetch_groups(keys.collect()).await
+    }
+
+    #[compiled_once]
+    async fn fetch_groups(&mut self, keys: BTreeSet<(Subject, String)>) -> Result<(), Error> {
+        if keys.is_empty() {
+            return Ok(());
+        }
         if self.is_full() {
             self.clear();
         }
-        if self.known.is_empty() && !records.is_empty() {
+        if self.known.is_empty() {
             self.client.read_barrier().await?;
             self.client.inner.fetch_register(None).await?;
         }
 
-        let keys = records.iter().map(|parsed| group_key(&parsed.record));
         let unknown: Vec<_> = keys
+            .into_iter()
             .filter(|(subject, _)| matches!(subject, Subject::Decision(_) | Subject::Model(_)))
             .filter(|key| !self.known.contains_key(key))
-            .collect::<BTreeSet<_>>()
-            .into_iter()
             .collect();
 
         for keys in unknown.chunks(SEARCHES_MAX) {
@@ -228,7 +247,8 @@ impl Deduplicator {
                 let is_foreign = |id: &String| ring.is_none_or(|ring| ring.key(id).is_none());
                 self.foreign_keys
                     .extend(key_ids.into_iter().filter(is_foreign));
-                self.len += digests.len();
+                // A record has a digest of its request, and one or two more.
+                self.len += digests.len() / 2;
                 self.known.insert(key.clone(), digests);
             }
             self.len += keys.len();
@@ -248,12 +268,7 @@ impl Client {
     /// Returns whether an entry holds this record, under any key of the ring and any spelling. As in
     /// [`Deduplicator`], contents are not compared.
     pub fn is_recorded_in(&self, record: &NewRecord, entry: &Entry) -> bool {
-        self.is_parsed_recorded_in(&self.parse_record(record), entry)
-    }
-
-    /// Like [`Client::is_recorded_in`], for a record that has passed the intake.
-    pub(crate) fn is_parsed_recorded_in(&self, parsed: &ParsedRecord, entry: &Entry) -> bool {
-        self.is_in_entry(parsed, entry, false)
+        self.is_in_entry(&self.parse_record(record), entry, false)
     }
 
     /// Like [`Client::is_recorded_in`], but a record with a `source_id` is known by that alone.
@@ -269,17 +284,11 @@ impl Client {
             Body::RecordAdd(add) if add.kind == record.kind => add,
             _ => return false,
         };
-        let mut fields = add.record.clone();
-        fields.remove(KEY_FIELD);
-        fields.remove(COMMITMENT_FIELD);
 
         let mut deduplicator = Deduplicator::new(self.clone());
-        let mut known = HashSet::from_iter(source_digest(&fields));
-        known.insert(digest(&add.schema, fields));
+        let known = digests_of(entry, add).collect();
         deduplicator.known.insert(group_key(record), known);
-        subjects.contains(&entry.subject)
-            && deduplicator.find_by(std::slice::from_ref(parsed), |_| by_source, |_| Vec::new())
-                == [true]
+        subjects.contains(&entry.subject) && deduplicator.find_by(parsed, by_source, &[]).is_some()
     }
 
     /// Returns whether the test passes for a form that the ledger may have of a record's fields:
@@ -319,28 +328,20 @@ impl Client {
         &self,
         subject: &Subject,
         first: NextPage,
-    ) -> Result<(HashSet<[u8; 32]>, BTreeSet<String>), Error> {
+    ) -> Result<(Digests, BTreeSet<String>), Error> {
         let mut next = Some(first);
-        let mut known_digests = HashSet::new();
+        let mut known_digests = Digests::new();
         let subjects = [subject.clone(), normalize_subject(subject)];
         let mut keys = BTreeSet::new();
 
         while let Some(request) = next {
             let page = self.find_more(&request).await?;
-            for fetched in page.entries {
-                let key = tenant::key_id(&fetched.entry).map(str::to_owned);
-                match fetched.entry.body {
-                    Body::RecordAdd(mut record) if subjects.contains(&fetched.entry.subject) => {
-                        keys.extend(key);
-                        record.record.remove(KEY_FIELD);
-                        record.record.remove(COMMITMENT_FIELD);
-                        known_digests.extend(source_digest(&record.record));
-                        known_digests.insert(digest(&record.schema, record.record.clone()));
-                        if remove_number(&mut record.record) {
-                            known_digests.insert(digest(&record.schema, record.record));
-                        }
-                    }
-                    _ => {}
+            for Recorded { entry, .. } in &page.entries {
+                if let Body::RecordAdd(add) = &entry.body
+                    && subjects.contains(&entry.subject)
+                {
+                    keys.extend(tenant::key_id(entry).map(str::to_owned));
+                    known_digests.extend(digests_of(entry, add));
                 }
             }
             next = page.next;
@@ -349,9 +350,32 @@ impl Client {
     }
 }
 
+/// Returns the digests by which a stored record is recognised.
+fn digests_of(entry: &Entry, add: &RecordAdd) -> impl Iterator<Item = ([u8; 32], EarlierCopy)> {
+    let mut fields = add.record.clone();
+    fields.remove(KEY_FIELD);
+    fields.remove(COMMITMENT_FIELD);
+
+    let mut digests = Vec::from_iter(entry.request_id.map(request_digest));
+    digests.extend(source_digest(&fields));
+    digests.push(digest(&add.schema, fields.clone()));
+    if remove_number(&mut fields) {
+        digests.push(digest(&add.schema, fields));
+    }
+
+    let entry = Some(entry.seq);
+    digests
+        .into_iter()
+        .map(move |digest| (digest, EarlierCopy { entry }))
+}
+
+fn request_digest(request: RequestId) -> [u8; 32] {
+    sha3_256(&request.to_bytes())
+}
+
 /// Removes the number that a gateway has given a record of its JSON API, because a repeated request
 /// gets another. Returns whether there was one.
-pub fn remove_number(fields: &mut Object) -> bool {
+pub(super) fn remove_number(fields: &mut Object) -> bool {
     let is_from_api = is_captured(fields, CaptureMethod::Sdk)
         && field::GATEWAY_CALLER.read(fields).is_some()
         && field::SOURCE_ID.read(fields).is_some();
@@ -409,6 +433,14 @@ fn digest(schema: &str, mut record: Object) -> [u8; 32] {
     for note in candor_records::import::intake::NOTES {
         record.remove(note);
     }
+    if field::SOURCE_ID.read(&record).is_some() {
+        for (name, value) in UNSTATED {
+            if record.get(name).and_then(Value::as_str) == Some(value) {
+                record.remove(name);
+            }
+        }
+    }
+
     let text = Value::Object(record).to_text();
     sha3_256(format!("{schema}\n{text}").as_bytes())
 }

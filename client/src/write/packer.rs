@@ -51,7 +51,7 @@ const CONCURRENT_CHECKS: usize = 32;
 const DAY_MICROS: u64 = 86_400_000_000;
 
 /// A writer that stores only what is new in each turn of a conversation.
-pub struct Packer {
+pub(super) struct Packer {
     client: Client,
     cases: BTreeMap<Subject, CaseMemory>,
     /// An upper bound on the bytes in `cases`.
@@ -100,7 +100,7 @@ struct Batch {
 
 impl Packer {
     /// Creates a packer that remembers nothing yet.
-    pub fn new(client: Client) -> Self {
+    pub(super) fn new(client: Client) -> Self {
         Self {
             client,
             cases: BTreeMap::new(),
@@ -112,7 +112,7 @@ impl Packer {
 
     /// Like [`Client::add_records`], but packs the contents if the ledger's rules allow it.
     #[compiled_once]
-    pub async fn add_records(
+    pub(super) async fn add_records(
         &mut self,
         records: Vec<ParsedRecord>,
         options: ChangeOptions,
@@ -128,7 +128,7 @@ impl Packer {
     }
 
     /// Forgets idle cases. Call it from time to time, also while nothing is added.
-    pub fn sweep(&mut self) {
+    pub(super) fn sweep(&mut self) {
         if self.bytes <= MEMORY_BYTES_MAX && self.last_sweep.elapsed() < SWEEP_INTERVAL {
             return;
         }
@@ -280,7 +280,7 @@ impl Packer {
     ) -> Result<(), Error> {
         let (records, contents): (Vec<_>, Vec<_>) = batch.records.into_iter().unzip();
         let packed = contents.iter().map(|contents| by_role(contents)).collect();
-        let prepared = PreparedRecords::new(&self.client, records, packed);
+        let prepared = PreparedRecords::packed(&self.client, records, packed);
         let added = self.client.add_prepared(&prepared, options).await;
 
         let mut result = Ok(());

@@ -9,6 +9,7 @@ use candor_ledger::canonical::Object;
 use candor_ledger::entry::RECORD_LEN_MAX;
 use candor_ledger::entry::tenant::{COMMITMENT_FIELD, KEY_FIELD, PERSONS_FIELD};
 use candor_ledger::fingerprint::FieldError;
+use candor_ledger::ids::RequestId;
 use candor_ledger::internal::{FieldErrorExt as _, cipher};
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
@@ -47,6 +48,7 @@ struct Draft {
     record: NewRecord,
     form: StoredForm,
     packed: PackedContents,
+    request: Option<RequestId>,
 }
 
 /// Records that are ready for [`Client::add_prepared`].
@@ -68,21 +70,51 @@ struct OrderedCall<'p> {
     not_after: Option<Micros>,
 }
 
+impl Draft {
+    fn new(client: &Client, parsed: ParsedRecord) -> Self {
+        permanence::warn_once(&client.privacy, &parsed);
+        let form = client.concealed_form(&parsed.record);
+        Self::with_form(parsed.record, form)
+    }
+
+    fn with_form(record: NewRecord, form: StoredForm) -> Self {
+        Self {
+            record,
+            form,
+            packed: PackedContents::new(),
+            request: None,
+        }
+    }
+}
+
 impl PreparedRecords {
-    pub(super) fn new(
+    /// Prepares records with their packed contents.
+    pub(super) fn packed(
         client: &Client,
         records: Vec<ParsedRecord>,
         packed: Vec<PackedContents>,
     ) -> Self {
-        let drafts = records.into_iter().zip(packed).map(|(parsed, packed)| {
-            permanence::warn_once(&client.privacy, &parsed);
-            Draft {
-                form: client.concealed_form(&parsed.record),
-                record: parsed.record,
-                packed,
-            }
-        });
-        Self::from_drafts(client, drafts.collect())
+        let draft = |(parsed, packed)| Draft {
+            packed,
+            ..Draft::new(client, parsed)
+        };
+        Self::from_drafts(client, records.into_iter().zip(packed).map(draft).collect())
+    }
+
+    /// Prepares records, of which some must be sent under a certain request ID.
+    pub(super) fn with_requests(
+        client: &Client,
+        records: Vec<ParsedRecord>,
+        requests: impl Iterator<Item = Option<RequestId>>,
+    ) -> Self {
+        let draft = |(parsed, request)| Draft {
+            request,
+            ..Draft::new(client, parsed)
+        };
+        Self::from_drafts(
+            client,
+            records.into_iter().zip(requests).map(draft).collect(),
+        )
     }
 
     fn from_drafts(client: &Client, drafts: Vec<Draft>) -> Self {
@@ -124,93 +156,33 @@ impl PreparedRecords {
 }
 
 impl Client {
-    /// Adds one record and waits until it is sealed.
-    ///
-    /// # Errors
-    /// [`Error::Rejected`] with `INVALID_FIELD` if the ledger cannot store the record.
-    /// [`Error::Key`] if it has a person, a digest or a content, and the client's key is not one
-    /// with which the tenant may write. See [`Error`] for the rest.
-    pub async fn add_record(
-        &self,
-        record: NewRecord,
-        options: ChangeOptions,
-    ) -> Result<Recorded, Error> {
-        let mut outcomes = self.add_records(vec![record], options).await;
-        let missing = || Error::Unavailable {
-            last: "no outcome".to_owned(),
-        };
-        outcomes.pop().ok_or_else(missing)?
-    }
-
-    /// Adds several records and returns their outcomes in the same order. A record that violates
-    /// its schema is not sent, but the others are. An entry that is not sealed before the timeout
-    /// is returned without its proof.
-    ///
-    /// A record with the decision ID from a gateway's response goes to the conversation that the
-    /// call has joined. It waits up to 2.5 seconds for a call that is not in the ledger yet. So does
-    /// a review or an outcome under the ID of a session or a call, which waits up to 10 seconds for
-    /// the gateways.
-    pub async fn add_records(
-        &self,
-        mut records: Vec<NewRecord>,
-        options: ChangeOptions,
-    ) -> Vec<Result<Recorded, Error>> {
-        if let Err(error) = self.place_new(&mut records).await {
-            return vec![Err(error); records.len()];
-        }
-
-        let prepared = self.prepare_records(records);
-        self.add_prepared(&prepared, options).await
-    }
-
-    /// Like [`Client::add_records`], for records that have passed the intake.
-    #[compiled_once]
-    pub(crate) async fn add_parsed(
-        &self,
-        mut records: Vec<ParsedRecord>,
-        options: ChangeOptions,
-    ) -> Vec<Result<Recorded, Error>> {
-        if let Err(error) = self.place_new_parsed(&mut records).await {
-            return vec![Err(error); records.len()];
-        }
-
-        let packed = vec![PackedContents::new(); records.len()];
-        let prepared = PreparedRecords::new(self, records, packed);
-        self.add_prepared(&prepared, options).await
-    }
-
     /// Completes a record's intake under this client's policy.
     pub(crate) fn parse_record(&self, record: &NewRecord) -> ParsedRecord {
         ParsedRecord::from_public(record, &self.privacy)
     }
 
     /// Does the part of [`Client::add_records`] that needs no cluster: it applies the privacy policy,
-    /// encrypts and validates. A bulk writer can so prepare one batch while another is in flight.
+    /// encrypts and validates. A bulk writer can so prepare one batch while another is in flight. Each
+    /// record goes under exactly its subject, which is not checked for personal data.
     pub fn prepare_records(&self, records: Vec<NewRecord>) -> PreparedRecords {
         let drafts = records.into_iter().map(|record| {
-            let parsed = self.parse_record(&record);
+            let mut parsed = self.parse_record(&record);
             permanence::warn_once(&self.privacy, &parsed);
-            Draft {
-                form: self.form_after_policy(&record, parsed.record),
-                record,
-                packed: PackedContents::new(),
-            }
+            parsed.record.mark_as_live();
+            let form = self.form_after_policy(&record, parsed.record);
+            Draft::with_form(record, form)
         });
         PreparedRecords::from_drafts(self, drafts.collect())
     }
 
     /// Like [`Client::prepare_records`], for records with their [forms](Client::stored_form).
-    pub(crate) fn prepare_stored(
+    pub(super) fn prepare_stored(
         &self,
         records: impl Iterator<Item = (NewRecord, StoredForm)>,
     ) -> PreparedRecords {
         let drafts = records.map(|(record, form)| {
             permanence::warn_once_of_public(&self.privacy, &record);
-            Draft {
-                record,
-                form,
-                packed: PackedContents::new(),
-            }
+            Draft::with_form(record, form)
         });
         PreparedRecords::from_drafts(self, drafts.collect())
     }
@@ -418,6 +390,7 @@ impl Client {
             record,
             form,
             packed,
+            request,
         } = draft;
         schema::check_subject(record)?;
         let applied = form.after_policy(record);
@@ -454,6 +427,7 @@ impl Client {
             record: fields,
             contents,
             originals: None,
+            is_imported: false,
         };
         #[cfg(feature = "schemas")]
         schema::check(&record, &text)?;
@@ -464,6 +438,7 @@ impl Client {
             record,
             text,
             needs: form.needs.clone(),
+            request: *request,
         })
     }
 
@@ -531,6 +506,7 @@ impl Client {
         let prepared = PreparedRecord {
             len: text.len(),
             needs: WriteRequirements::default(),
+            request: None,
             record,
             text,
         };

@@ -58,7 +58,9 @@ impl Client {
     ) -> Vec<Result<Recorded, Error>> {
         let inner = &*self.inner;
         let deadline = inner.deadline(options.timeout);
-        let plan = inner.plan(CallKind::Change, deadline, records.len());
+        let plan = inner
+            .plan(CallKind::Change, deadline, records.len())
+            .with_ids(records.iter().map(|record| record.request));
         let outcomes = self.send_records(records, options.wait_for, plan, not_after, overlap);
 
         let mut settled = Vec::new();
@@ -150,6 +152,10 @@ impl Coalesced for PreparedRecord {
 
     fn bytes(&self) -> usize {
         self.len
+    }
+
+    fn request(&self) -> Option<RequestId> {
+        self.request
     }
 
     async fn send_all(

@@ -154,7 +154,7 @@ impl Client {
 }
 
 impl NewRecord {
-    /// Encodes the record for this process to read again. Personal data is in clear.
+    /// Encodes an imported record for this process to read again. Personal data is in clear.
     pub(crate) fn write<'w>(&self, writer: &'w mut Writer) -> &'w mut Writer {
         // Names are not in their stored spelling yet, so the subject's text may be invalid.
         match &self.subject {
@@ -199,6 +199,7 @@ impl NewRecord {
                 })
             })?,
             originals: reader.option(Reader::text)?,
+            is_imported: true,
         })
     }
 }

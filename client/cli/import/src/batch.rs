@@ -5,7 +5,7 @@ use std::mem;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use candor_client::internal::{ClientExt as _, StoredForm};
+use candor_client::internal::{ClientExt as _, Position};
 use candor_client::{Client, NewRecord};
 use candor_records::import::file::{PackedRow, Row};
 use candor_records::record::schema::{RecordKind, field};
@@ -14,7 +14,6 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::input::Input;
-use crate::summary::Position;
 
 /// A batch ends at whichever of these it reaches first. The SDK then sends it in one call, so after
 /// a failure no later record is added.
@@ -51,15 +50,14 @@ pub(crate) struct RowStats {
     pub(crate) notes: Vec<String>,
 }
 
-pub(crate) struct RowSource {
-    pub(crate) position: Position,
+pub(crate) type RowSource = candor_client::internal::RowSource<Kept>;
+
+/// What an import keeps beside each record.
+pub(crate) struct Kept {
     /// The row, if this is its own record and not its review or outcome.
     pub(crate) row: Option<KeptRow>,
-    pub(crate) form: StoredForm,
     /// Whether the preflight has looked in vain for the row as an earlier release read it.
     pub(crate) lacks_earlier_form: bool,
-    /// Whether the record has lost contents that were erased.
-    pub(crate) is_redacted: bool,
     /// Whether an attempt to add the record has an unknown outcome.
     pub(crate) may_have_been_added: bool,
 }
@@ -124,7 +122,8 @@ impl Batcher<'_> {
         // Only the first record gets the row: the others are its review and its outcome.
         let mut row = Some(KeptRow::Parsed(row));
         for record in self.batch.stats.count(position, mapped) {
-            let source = RowSource::new(position, row.take(), self.client.stored_form(&record));
+            let form = self.client.stored_form(&record);
+            let source = RowSource::new(position, row.is_some(), form, Kept::new(row.take()));
             if record.kind == RecordKind::Model {
                 self.model_events.push(record, source);
             } else {
@@ -175,14 +174,11 @@ impl Batcher<'_> {
     }
 }
 
-impl RowSource {
-    pub(crate) fn new(position: Position, row: Option<KeptRow>, form: StoredForm) -> Self {
+impl Kept {
+    pub(crate) fn new(row: Option<KeptRow>) -> Self {
         Self {
-            position,
             row,
-            form,
             lacks_earlier_form: false,
-            is_redacted: false,
             may_have_been_added: false,
         }
     }
@@ -235,7 +231,7 @@ impl Batch {
 /// Estimates a record's size from its contents and its row's JSON.
 fn row_bytes(record: &NewRecord, source: &RowSource) -> usize {
     let contents = record.contents.iter().map(|content| content.value.len());
-    let row = match &source.row {
+    let row = match &source.kept.row {
         Some(KeptRow::Parsed(row)) => row.json.as_ref().map_or(0, String::len),
         Some(KeptRow::Packed(row)) => row.0.len(),
         None => 0,

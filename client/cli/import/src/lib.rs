@@ -9,9 +9,10 @@
 #![forbid(unsafe_code)]
 
 mod batch;
-mod check;
+mod choices;
 mod expired;
 mod input;
+mod legacy;
 mod lock;
 mod preflight;
 mod preview;
@@ -21,10 +22,10 @@ mod summary;
 mod upload;
 
 pub use self::{
-    check::{Choices, OnChange},
+    choices::Choices,
     input::Input,
     preview::{Destination, DryRun, dry_run},
-    summary::{Position, RowProblems, Summary},
+    summary::{RowProblems, Summary},
     upload::upload,
 };
 

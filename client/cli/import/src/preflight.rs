@@ -4,18 +4,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use candor_client::Client;
-use candor_client::internal::ExportSurvey;
+use candor_client::internal::{Disposition, Pass, Position, RowWriter};
+use candor_client::{Client, NewRecord};
 use candor_ledger::escape::escaped;
 use candor_records::Ambiguity;
 use candor_services::human::Count;
 
-use crate::check::{Checker, Conflict, Disposition, Pass};
+use crate::choices::{Choices, describe_conflict};
 use crate::expired::ExpiredMonths;
 use crate::input::Input;
+use crate::legacy::LegacyForms;
 use crate::retry::Retries;
 use crate::spool::SpoolWriter;
-use crate::summary::{Position, Summary};
+use crate::summary::Summary;
 use crate::{Reporter, batch};
 
 /// What the ledger says about the rows of one file.
@@ -29,17 +30,24 @@ struct FileStatus {
     first_expired: Option<(Position, String)>,
 }
 
-/// Adds to the summary what the user must settle, and returns what the upload needs to know.
+/// The use of a row's id for another decision.
+struct Conflict {
+    problem: String,
+    /// Whether that decision is in the ledger. Otherwise it is an earlier row of the import.
+    is_with_ledger: bool,
+}
+
+/// Adds to the summary what the user must settle, and returns the writer for the upload.
 pub(crate) async fn run(
     client: &Client,
     inputs: &Arc<[Input]>,
-    checker: &mut Checker,
+    choices: Choices,
     spool: &SpoolWriter,
     retries: &mut Retries,
     summary: &mut Summary,
     reporter: &dyn Reporter,
-) -> anyhow::Result<ExportSurvey> {
-    let expired = if checker.choices.allow_expired {
+) -> anyhow::Result<RowWriter> {
+    let expired = if choices.allow_expired {
         ExpiredMonths::default()
     } else {
         loop {
@@ -53,22 +61,28 @@ pub(crate) async fn run(
     let (mut batches, reader) = batch::start_reading(client, inputs);
     let progress = reporter.start_progress("rows checked", summary.rows);
     let mut files = BTreeMap::<usize, FileStatus>::new();
-    let mut survey = ExportSurvey::default();
-    let none_added = BTreeMap::new();
+    let mut writer = RowWriter::new(client, choices.on_change, choices.merge);
+    let legacy = LegacyForms {
+        inputs,
+        trusts_preflight: false,
+    };
 
     while let Some(mut batch) = batches.recv().await {
         summary.add_notes(std::mem::take(&mut batch.stats.notes));
-        let dispositions = loop {
-            match checker
-                .check(&mut batch, &none_added, Pass::Preflight(&mut survey))
-                .await
-            {
-                Ok(dispositions) => break dispositions,
+        let (dispositions, warnings) = loop {
+            let selection = writer.select(
+                &mut batch.records,
+                &mut batch.sources,
+                &legacy,
+                Pass::Preflight,
+            );
+            match selection.await {
+                Ok(selected) => break selected,
                 Err(error) => retries.pause_or_give_up(error).await?,
             }
         };
         retries.record_progress();
-        summary.add_notes(std::mem::take(&mut batch.stats.notes));
+        summary.add_notes(warnings);
 
         let rows = batch.records.iter().zip(&batch.sources);
         for (disposition, (record, source)) in dispositions.into_iter().zip(rows) {
@@ -79,7 +93,7 @@ pub(crate) async fn run(
             {
                 status.first_expired = Some((source.position, month.to_owned()));
             }
-            status.add(disposition, source.position);
+            status.add(disposition, record, source.position);
         }
         progress.advance(batch.stats.rows);
         spool.push(batch).await;
@@ -102,12 +116,12 @@ pub(crate) async fn run(
         }
     }
 
-    checker.rewind();
-    Ok(survey)
+    writer.rewind();
+    Ok(writer)
 }
 
 impl FileStatus {
-    fn add(&mut self, disposition: Disposition, position: Position) {
+    fn add(&mut self, disposition: Disposition, record: &NewRecord, position: Position) {
         match disposition {
             Disposition::Add | Disposition::Returned => self.has_new = true,
             Disposition::Present(_) | Disposition::Outdated | Disposition::Changed(_) => {
@@ -115,6 +129,10 @@ impl FileStatus {
             }
             Disposition::Conflict(conflict) => {
                 self.conflicts += 1;
+                let conflict = Conflict {
+                    problem: describe_conflict(record, &conflict),
+                    is_with_ledger: conflict.entry.is_some(),
+                };
                 self.first_conflict.get_or_insert((position, conflict));
             }
             Disposition::Withheld => {}

@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 
 use crate::Reporter;
 use crate::input::Input;
-use crate::summary::{Position, Summary};
+use crate::summary::Summary;
+use candor_client::internal::Position;
 
 const SAMPLES_MAX: usize = 3;
 const SAMPLE_CHARS_MAX: usize = 30;

@@ -8,15 +8,14 @@ use std::io::{self, Read as _, Seek as _, Write as _};
 
 use anyhow::Context as _;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use candor_client::internal::{ClientExt as _, NewRecordExt as _, StoredForm};
+use candor_client::internal::{ClientExt as _, NewRecordExt as _, Position, StoredForm};
 use candor_client::{Client, NewRecord};
 use candor_ledger::codec::{Malformed, Reader, Writer};
 use candor_records::import::file::PackedRow;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::batch::{Batch, Batches, KeptRow, QUEUED_BATCHES_MAX, RowSource};
-use crate::summary::Position;
+use crate::batch::{Batch, Batches, Kept, KeptRow, QUEUED_BATCHES_MAX, RowSource};
 
 /// An encrypted sequence of frames. The file has no name, so it disappears with this process.
 pub(crate) struct Spool {
@@ -161,11 +160,11 @@ fn encode(batch: &Batch) -> Vec<u8> {
             .bytes(&source.form.to_bytes())
             .count(source.position.file)
             .u64(source.position.line)
-            .option(source.row.as_ref(), |writer, row| match row {
+            .option(source.kept.row.as_ref(), |writer, row| match row {
                 KeptRow::Parsed(row) => writer.bytes(&PackedRow::new(row).0),
                 KeptRow::Packed(row) => writer.bytes(&row.0),
             })
-            .flag(source.lacks_earlier_form);
+            .flag(source.kept.lacks_earlier_form);
     }
     writer.finish()
 }
@@ -186,8 +185,8 @@ fn decode(frame: &[u8], client: &Client) -> Result<Batch, Malformed> {
         let position = read_position(&mut reader)?;
         let row = reader.option(Reader::bytes)?;
         let row = row.map(|bytes| KeptRow::Packed(PackedRow(bytes.to_vec())));
-        let mut source = RowSource::new(position, row, form);
-        source.lacks_earlier_form = reader.flag()?;
+        let mut source = RowSource::new(position, row.is_some(), form, Kept::new(row));
+        source.kept.lacks_earlier_form = reader.flag()?;
         batch.push(record, source);
     }
     reader.finish()?;

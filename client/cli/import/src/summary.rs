@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use candor_client::NewRecord;
-use candor_client::internal::UnmatchedOutcomes;
+use candor_client::internal::Position;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::Ambiguity;
@@ -18,13 +18,6 @@ const NOTES_MAX: usize = 40;
 
 /// The rows that one note names.
 const NAMED_MAX: usize = 5;
-
-/// A row's file, by its index, and line.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Position {
-    pub file: usize,
-    pub line: u64,
-}
 
 pub struct Summary {
     /// Records, of which a row can have several.
@@ -48,7 +41,6 @@ pub struct Summary {
     /// Records that equal one which another value has replaced: those added again, and the others.
     returned: RowProblems,
     outdated: RowProblems,
-    pub(crate) unmatched: UnmatchedOutcomes,
     /// What the user must settle, by file.
     pub questions: Vec<(usize, Ambiguity)>,
     pub notes: BTreeSet<String>,
@@ -93,7 +85,6 @@ impl Summary {
             short: RowProblems::default(),
             returned: RowProblems::default(),
             outdated: RowProblems::default(),
-            unmatched: UnmatchedOutcomes::default(),
             questions: Vec::new(),
             notes: BTreeSet::new(),
             files: inputs.iter().map(|input| input.name.clone()).collect(),
@@ -170,7 +161,7 @@ impl Summary {
     }
 
     /// Names the rows that repeat a replaced value or lack a decision, however many other notes there are.
-    pub(crate) fn add_final_notes(&mut self) {
+    pub(crate) fn add_final_notes(&mut self, unmatched: Option<String>) {
         let returned = self.name_rows(&self.returned).map(|rows| {
             format!("values that have returned to an earlier one are added again: {rows}")
         });
@@ -182,10 +173,7 @@ impl Summary {
             )
         });
 
-        for note in [returned, outdated, self.unmatched.warning()]
-            .into_iter()
-            .flatten()
-        {
+        for note in [returned, outdated, unmatched].into_iter().flatten() {
             self.reporter.notice(&format!("note: {note}"));
             self.notes.insert(note);
         }

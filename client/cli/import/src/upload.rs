@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use candor_client::internal::{
-    BatchSequence, ClientExt as _, ExportSurvey, PreparedRecordsExt as _,
+    BatchSequence, Disposition, OnChange, Pass, PreparedRecordsExt as _, RowWriter,
 };
 use candor_client::{ChangeOptions, Client, Error, ErrorCode, NewRecord, PreparedRecords, WaitFor};
 use candor_ledger::ids::Seq;
@@ -21,8 +21,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::batch::{self, Batch};
-use crate::check::{Checker, Choices, Disposition, OnChange, Pass};
+use crate::choices::{Choices, describe_change, describe_conflict};
 use crate::input::Input;
+use crate::legacy::LegacyForms;
 use crate::lock::{ImportLock, Lease};
 use crate::retry::Retries;
 use crate::spool::SpoolWriter;
@@ -35,11 +36,10 @@ const WRITES_MAX: usize = 3;
 struct Upload<'c> {
     client: &'c Client,
     inputs: Arc<[Input]>,
-    choices: Choices,
     lock: ImportLock,
-    /// The checker of the preflight, with the version of the lease under which it is up to date.
-    preflight_checker: Option<(u64, Checker)>,
-    survey: ExportSurvey,
+    writer: RowWriter,
+    /// The version of the preflight's lease, until the upload is interrupted.
+    preflight_lease: Option<u64>,
     unread: mpsc::Receiver<Batch>,
     /// The batches that an interruption has left, by their number.
     postponed: BTreeMap<u64, Batch>,
@@ -94,12 +94,11 @@ pub async fn upload(
     retries.record_progress();
     summary.restart_clock();
 
-    let mut checker = Checker::new(client, &inputs, choices);
     let spool = SpoolWriter::start();
     let outcome = preflight::run(
         client,
         &inputs,
-        &mut checker,
+        choices,
         &spool,
         &mut retries,
         &mut summary,
@@ -123,10 +122,9 @@ pub async fn upload(
     let upload = Upload {
         client,
         inputs,
-        choices,
         lock,
-        preflight_checker: Some((lease_version, checker)),
-        survey: outcome?,
+        writer: outcome?,
+        preflight_lease: Some(lease_version),
         unread,
         postponed: BTreeMap::new(),
         writes: VecDeque::new(),
@@ -145,7 +143,8 @@ impl Upload<'_> {
     async fn run(mut self) -> anyhow::Result<Summary> {
         let uploaded = self.add_all().await;
         self.progress.finish();
-        self.summary.add_final_notes();
+        self.summary
+            .add_final_notes(self.writer.unmatched_warning());
         if let Err(error) = uploaded {
             let _ = self.lock.release().await;
             return Err(self.with_resume_hint(error));
@@ -193,17 +192,16 @@ impl Upload<'_> {
     /// Checks and writes batches until all are added, a request fails, or the lease is lost.
     async fn add_under_one_lease(&mut self) -> Result<(), Interruption> {
         let version = self.lock.wait_for_lease().await?.version;
-        let mut checker = match self.preflight_checker.take() {
-            Some((checked_version, checker)) if checked_version == version => checker,
-            _ => Checker::new(self.client, &self.inputs, self.choices),
-        };
+        let trusts_preflight = self.preflight_lease.take() == Some(version);
+        if !trusts_preflight {
+            self.writer.forget_ledger();
+        }
 
         let mut sequence = BatchSequence::default();
         while let Some(mut batch) = self.next_batch().await {
-            let check_result = self.retain_new_records(&mut batch, &mut checker).await;
-            let records = mem::take(&mut batch.records).into_iter();
-            let forms = batch.sources.iter().map(|source| source.form.clone());
-            let mut prepared = self.client.prepare_stored(records.zip(forms));
+            let check_result = self.retain_new_records(&mut batch, trusts_preflight).await;
+            let records = mem::take(&mut batch.records);
+            let mut prepared = self.writer.prepare(records, &batch.sources);
 
             let ready = async {
                 self.finish_writes(WRITES_MAX - 1).await?;
@@ -254,21 +252,23 @@ impl Upload<'_> {
     async fn retain_new_records(
         &mut self,
         batch: &mut Batch,
-        checker: &mut Checker,
+        trusts_preflight: bool,
     ) -> Result<(), Error> {
-        if checker.ledger.is_full() {
+        if self.writer.is_full() {
             // It is about to forget the records in flight, so they must be in the ledger first.
             self.finish_writes(0).await?;
         }
 
-        let dispositions = checker
-            .check(
-                batch,
-                &self.summary.first_entries,
-                Pass::Upload(&self.survey),
-            )
-            .await?;
-        self.summary.add_notes(mem::take(&mut batch.stats.notes));
+        let legacy = LegacyForms {
+            inputs: &self.inputs,
+            trusts_preflight,
+        };
+        let pass = Pass::Upload(&self.summary.first_entries);
+        let selection = self
+            .writer
+            .select(&mut batch.records, &mut batch.sources, &legacy, pass);
+        let (dispositions, warnings) = selection.await?;
+        self.summary.add_notes(warnings);
 
         let unfiltered = mem::replace(batch, Batch::numbered(batch.number));
         for ((record, source), disposition) in unfiltered
@@ -280,7 +280,6 @@ impl Upload<'_> {
             let position = source.position;
             match disposition {
                 Disposition::Add => {
-                    self.summary.unmatched.observe(&checker.ledger, &record);
                     batch.push(record, source);
                     continue;
                 }
@@ -291,26 +290,23 @@ impl Upload<'_> {
                 }
                 Disposition::Outdated => self.summary.report_outdated(position, &record),
                 // An earlier attempt of this import has added it after all.
-                Disposition::Present(entry) if source.may_have_been_added => {
+                Disposition::Present(entry) if source.kept.may_have_been_added => {
                     self.summary
                         .count_added(position, entry, source.is_redacted);
                 }
                 Disposition::Present(_) => self.summary.existing += 1,
-                Disposition::Changed(change) => self.summary.report_change(position, change),
+                Disposition::Changed(change) => {
+                    self.summary
+                        .report_change(position, describe_change(&record, &change));
+                }
                 // It arose after the preflight, or the two rows were too far apart for it to see.
-                Disposition::Conflict(conflict) => self.summary.reject(position, conflict.problem),
+                Disposition::Conflict(conflict) => {
+                    self.summary
+                        .reject(position, describe_conflict(&record, &conflict));
+                }
                 Disposition::Withheld => {}
             }
             self.retries.record_progress();
-        }
-
-        let redacted = checker.ledger.redact(&mut batch.records).await?;
-        let rows = batch.records.iter().zip(&mut batch.sources);
-        for ((record, source), is_redacted) in rows.zip(redacted) {
-            if is_redacted {
-                source.is_redacted = true;
-                source.form = self.client.stored_form(record);
-            }
         }
         Ok(())
     }
@@ -368,8 +364,8 @@ impl Upload<'_> {
                     self.summary.reject(source.position, error.to_string());
                 }
                 Err(error) => {
-                    source.may_have_been_added = matches!(error, Error::OutcomeUnknown { .. });
-                    has_unknown_outcome |= source.may_have_been_added;
+                    source.kept.may_have_been_added = matches!(error, Error::OutcomeUnknown { .. });
+                    has_unknown_outcome |= source.kept.may_have_been_added;
                     failed.push(record, source);
                     first_error.get_or_insert(error);
                     continue;

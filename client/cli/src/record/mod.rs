@@ -76,6 +76,9 @@ pub(crate) struct AddArgs {
     /// Attach a file as content with a role, such as `--content prompt=prompt.txt`. Repeatable.
     #[arg(long, value_name = "ROLE=FILE", value_parser = parse_pair)]
     content: Vec<(String, String)>,
+    /// Store the record once, however often the command is repeated with this key.
+    #[arg(long, value_name = "KEY")]
+    idempotency_key: Option<String>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -136,8 +139,7 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
     let subject = parse_subject(&args.subject)?;
     // These come first, because a misspelt name also explains a missing field.
     let names: Vec<_> = fields.keys().map(String::as_str).collect();
-    let typos = warnings::about_fields(&args.kind, &schema, &names);
-    for warning in typos.into_iter().chain(warnings::about_subject(&subject)) {
+    for warning in warnings::about_fields(&args.kind, &schema, &names) {
         eprintln!("warning: {warning}");
     }
 
@@ -158,7 +160,11 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
 
     let (recorded, hold) = session::block_on(async {
         let client = args.connection.client()?;
-        let recorded = client.add_record(record, ChangeOptions::default()).await?;
+        let options = ChangeOptions::default();
+        let recorded = match &args.idempotency_key {
+            Some(key) => client.add_record_with_key(key, record, options).await?,
+            None => client.add_record(record, options).await?,
+        };
         if args.kind == RecordKind::Model {
             warn_if_irregular(&client, &recorded).await;
         }

@@ -211,6 +211,10 @@ async fn add(call: ApiCall, request: AddRequest) -> Result<AddResponse, Problem>
                 evidence: None,
             };
             let added = records.iter().map(journaled).collect();
+            for (position, record) in records.iter().enumerate() {
+                let mended = call.client.parse_record(record).mended_mistakes();
+                warnings.extend(mended.iter().map(|it| format!("records[{position}]: {it}")));
+            }
             write::to_journal(&call, records).await?;
             (AddStatus::Journaled, added)
         };
@@ -344,7 +348,6 @@ fn decode_content(role: String, content: ContentInput) -> Result<DecodedContent,
 fn warnings_about(client: &Client, record: &NewRecord, names: &[String]) -> Vec<String> {
     let names: Vec<_> = names.iter().map(String::as_str).collect();
     let mut messages = warnings::about_fields(&record.kind, &record.schema, &names);
-    messages.extend(warnings::about_subject(&record.subject));
     messages.extend(record.warnings(client.privacy_policy()));
     if !candor_records::is_known_kind(&record.kind) {
         messages.push(candor_records::unknown_kind_warning(&record.kind));

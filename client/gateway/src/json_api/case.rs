@@ -6,13 +6,13 @@ use std::time::Duration;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use candor_client::internal::{ANY_KIND, search_for};
 use candor_client::internal::{
     ClientExt as _, ExportedCases, StoryExt as _, Verb, cases_to_export, other_cases,
     outputs_in_cache,
 };
 use candor_client::{
     AnchorOptions, AuditTrail, CaseMember, CaseSet, Client, Error, ErrorCode, EvidenceSet, Gap,
-    Search,
 };
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::ids::Seq;
@@ -29,7 +29,6 @@ use super::call::ApiCall;
 use super::operation::{ApiOperation, Declaration, NoParameters, ResponseBody};
 use super::problem::{Code, Problem};
 use super::record::{KEY_ROLE, Record};
-use super::write::search_for;
 
 /// The most entries of a case that the gateway holds in memory for one request.
 const MAX_ENTRIES: u64 = 10_000;
@@ -400,9 +399,12 @@ pub(super) async fn check_size(
         subjects.push(subject.clone());
     }
 
-    let search = |subject: &Subject| Search {
-        kind: matches!(subject, Subject::Model(_)).then(|| RecordKind::Model.to_string()),
-        ..search_for(subject)
+    let search = |subject: &Subject| {
+        let kind = match subject {
+            Subject::Model(_) => RecordKind::Model.name(),
+            _ => ANY_KIND,
+        };
+        search_for(&(subject.clone(), kind.to_owned()))
     };
     let searches = subjects.iter().map(search).collect();
     let newest = client.find_newest(searches, SIZE_CHECK_RECORDS).await?;

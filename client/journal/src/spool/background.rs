@@ -235,7 +235,7 @@ impl SpoolState {
         // Otherwise a power failure could give the numbers of sent records to later ones.
         self.sync_source()?;
         let is_in_sync = mark_as_sending(&mut segment.path)?;
-        sender.clear_cache();
+        sender.writer.clear_cache();
 
         let attempt = crate::segment::send(&segment.path, sender, is_in_sync, |_, letter| {
             locked(&self.progress).dead_letters += 1;

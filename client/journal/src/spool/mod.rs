@@ -18,7 +18,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use candor_client::Client;
-use candor_client::internal::ParsedRecord;
+use candor_client::internal::{ParsedRecord, Writer};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::fingerprint::FieldError;
 use candor_runtime::locked;
@@ -327,7 +327,7 @@ impl Spool {
         threads.push(builder("spool-disk").spawn(move || shared.run_maintenance())?);
 
         let shared = Arc::clone(&self.shared);
-        let mut sender = Sender::new(self.client.clone());
+        let mut sender = Sender::new(self.client.clone(), Writer::new(&self.client));
         let resolver = TurnResolver(self.client.clone());
         sender.resolvers.push(Box::new(resolver));
         threads.push(builder("spool-sender").spawn(move || shared.run_sender(sender, &runtime))?);

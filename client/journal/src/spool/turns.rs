@@ -7,7 +7,7 @@ use candor_client::{Client, Error};
 
 use crate::resolver::{Resolver, Unresolved};
 
-/// The SDK would move them too, but only after the checks for duplicates and erasures.
+/// The writer moves them too, but a dead letter must also be in the case that erasures name.
 pub(super) struct TurnResolver(pub(super) Client);
 
 impl TurnResolver {

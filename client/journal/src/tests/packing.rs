@@ -1,6 +1,6 @@
 //! Conversations on their way through a sender that packs, and back out of the ledger.
 
-use candor_client::internal::ClientExt as _;
+use candor_client::internal::{ClientExt as _, Writer};
 use candor_client::{ChangeOptions, Client};
 use candor_ledger::entry::{Body, Content, Subject};
 use candor_ledger::ids::Seq;
@@ -15,6 +15,10 @@ use crate::PendingRecord;
 use crate::journaled::{Origin, PendingBatch};
 use crate::oversized::CONTENTS_BYTES_MAX;
 use crate::sender::Sender;
+
+fn packing_sender(client: &Client) -> Sender {
+    Sender::new(client.clone(), Writer::for_gateway(client))
+}
 
 const CASE: &str = "chat";
 
@@ -88,7 +92,7 @@ async fn avoid_midnight() {
 async fn a_turn_builds_on_those_of_its_own_person_and_never_on_an_erased_one() {
     let ledger = Ledger::new().await;
     let client = ledger.client();
-    let mut sender = Sender::packing(client.clone());
+    let mut sender = packing_sender(&client);
     avoid_midnight().await;
     send(&mut sender, &[("ann", 1), ("ann", 2), ("bob", 3)]).await;
     send(&mut sender, &[("ann", 4)]).await;
@@ -160,7 +164,7 @@ async fn calls_that_name_nobody_share_bytes_only_within_a_conversation() {
         (with_other_key, prompt("I am Bob! It is urgent. Really.")),
     ];
     avoid_midnight().await;
-    send_calls(&mut Sender::packing(client.clone()), calls).await;
+    send_calls(&mut packing_sender(&client), calls).await;
 
     let (seqs, contents) = stored(&client).await;
     let bases = [None, None, Some(seqs[1]), None];
@@ -178,7 +182,7 @@ async fn a_request_larger_than_a_record_is_shortened_unless_earlier_turns_have_m
     };
     let calls = vec![turn("ann", 1), turn("ann", 2), turn("bob", 2)];
     avoid_midnight().await;
-    send_calls(&mut Sender::packing(client.clone()), calls).await;
+    send_calls(&mut packing_sender(&client), calls).await;
 
     let (seqs, _) = stored(&client).await;
     let complete = client.read_content(seqs[1], "request").await.unwrap();
@@ -193,11 +197,7 @@ async fn a_request_larger_than_a_record_is_shortened_unless_earlier_turns_have_m
 async fn nothing_is_packed_until_the_ledger_is_upgraded() {
     let ledger = Ledger::with_rules(RULES_V4).await;
     let client = ledger.client();
-    send(
-        &mut Sender::packing(client.clone()),
-        &[("ann", 1), ("ann", 2)],
-    )
-    .await;
+    send(&mut packing_sender(&client), &[("ann", 1), ("ann", 2)]).await;
 
     let (_, contents) = stored(&client).await;
     assert_eq!(forms(&contents), [Form::Plain; 2]);

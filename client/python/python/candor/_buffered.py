@@ -15,7 +15,7 @@ from candor._candor import Buffer, Draft, after_fork
 from candor._client import Client
 from candor._disabled import DisabledBuffer
 from candor._exit import ExitHooks
-from candor._requests import Identifier, Record, to_record
+from candor._requests import DecidedRecord, Identifier, Record, to_record
 from candor.errors import SpoolError, Unavailable
 
 _log = logging.getLogger("candor")
@@ -130,7 +130,8 @@ class BufferedClient:
             SpoolError: The write failed, or the client is closed.
         """
         connection = self.client._connection
-        converted = [to_record(connection, record, deduplicate, unique=True) for record in records]
+        decided = map(DecidedRecord.of, records)
+        converted = [to_record(connection, record, deduplicate, unique=True) for record in decided]
         self._append(converted, deduplicate)
 
     def _append(self, records: list[Draft], deduplicate: bool) -> None:

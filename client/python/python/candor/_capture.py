@@ -8,13 +8,13 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Mapping, MappingView, Set
+from collections.abc import MappingView, Set
 from typing import Any
 
 from candor._objects import (
     Omitted,
     attributes,
-    find_credential,
+    has_credential,
     is_secret_name,
     is_secret_text,
     is_service,
@@ -40,7 +40,6 @@ class Capture:
         """Whether a sparse matrix was too large to write out."""
         self._is_strict = is_strict
         self._losses: list[str] = []
-        self._credential: str | None = None
         self._ancestors: set[int] = set()
         self._has_cycle = False
         self._reached = 0
@@ -49,8 +48,8 @@ class Capture:
         self._reached = 0
         self._has_cycle = False
         # An argument of `observe` has its name only in the path.
-        if credential := find_credential(path.rpartition(".")[2], value):
-            self._credential = f"{credential} in `{path.partition('.')[0]}`"
+        if has_credential(path.rpartition(".")[2], value):
+            return json.dumps(self._omit(path, "secret"))
         try:
             plain = self._convert(value, path, False)
             return encode_plain(plain) or encode(plain, path)
@@ -59,13 +58,12 @@ class Capture:
                 raise
             return json.dumps(self._omit(path, type(value).__qualname__))
 
-    def warn_of_losses(self, is_stored: bool) -> None:
-        if self._credential is not None and is_stored:
-            _warn_of_credential(self._credential)
+    def warn_of_losses(self) -> None:
         if self._losses:
             warn(
                 f"only a placeholder is recorded for {', '.join(self._losses)}: pass the values "
-                "that matter as a dict, or leave an argument of `observe` out with `ignore`"
+                "that matter as a dict, under names that suggest no credential, or leave an "
+                "argument of `observe` out with `ignore`"
             )
 
     def _convert(self, value: Any, path: str, is_in_object: bool) -> Any:
@@ -127,9 +125,8 @@ class Capture:
         converted = {}
         for name, member in members.items():
             member_path = f"{path}.{name}" if shows_names else f"{path}[]"
-            if not is_in_object and (credential := find_credential(name, member)):
-                self._credential = f"{credential} in `{re.split(r'[.[]', path)[0]}`"
-            if is_in_object and member is not None and is_secret_name(name):
+            is_secret_attribute = is_in_object and member is not None and is_secret_name(name)
+            if is_secret_attribute or has_credential(name, member):
                 converted[name] = self._omit(member_path, "secret")
             else:
                 converted[name] = self._convert(member, member_path, is_in_object)
@@ -171,19 +168,6 @@ class Capture:
             if loss not in self._losses:
                 self._losses.append(loss)
         return f"<{reason}>"
-
-
-def check_fields(fields: Mapping[str, Any]) -> None:
-    for name, value in fields.items():
-        if credential := find_credential(name, value):
-            _warn_of_credential(f"{credential} in `fields`")
-
-
-def _warn_of_credential(place: str) -> None:
-    warn(
-        f"{place} looks like a credential, and is stored with the record: take it out of the dict, "
-        "or leave an argument of `observe` out with `ignore`"
-    )
 
 
 def _is_unordered(value: Any) -> bool:

@@ -32,6 +32,7 @@ from candor._requests import (
     to_record,
     to_version,
 )
+from candor._retries import all_added
 from candor._rows import all_recorded, to_records
 from candor._values import invalid, to_identifier
 from candor._verify import Text
@@ -96,16 +97,19 @@ class Client(Cache):
     ) -> Recorded:
         """Adds one record and waits until it is sealed. See `Record` and `add_all`."""
         record = Record(subject, fields, kind, schema, contents or {})
-        return _single_result(self.add_all([record], sealed=sealed, deduplicate=deduplicate))
+        return self.add_all([record], sealed=sealed, deduplicate=deduplicate)[0]
 
     def add_all(
         self, records: Sequence[Record], *, sealed: bool = True, deduplicate: bool = False
-    ) -> list[Recorded | CandorError]:
-        """Adds several records, and returns a `Recorded` or a `CandorError` for each, in order.
+    ) -> list[Recorded]:
+        """Adds several records, and returns their entries in order.
 
-        The errors are returned rather than raised, so check each item. With `sealed=False`, the
-        call returns once the records are on the disks of a majority of the nodes, without waiting
-        for a signed checkpoint. `receipt` fetches the proof later.
+        If any fails, the others are still added, and the call raises a `CandorError`. Its `results`
+        has a `Recorded` or an error for each record. Repeating the call on this client adds only
+        what is missing.
+
+        With `sealed=False`, the call returns once the records are on the disks of a majority of the
+        nodes, without waiting for a signed checkpoint. `receipt` fetches the proof later.
 
         After an `OutcomeUnknown`, pass the same record to this client again: it is sent only if the
         earlier attempt is not in the ledger. If a different client or process may retry, pass
@@ -119,7 +123,7 @@ class Client(Cache):
         added = _of_kind("outcome", outcomes) + _of_kind("review", outcomes)
         if added and (warning := self._connection.check_outcomes(added)):
             warn(warning)
-        return outcomes
+        return all_added(outcomes)
 
     def find(
         self,
@@ -330,8 +334,9 @@ class Client(Cache):
     ) -> Any:
         """Returns the records that match the filters of `find` as a pandas `DataFrame`.
 
-        It has a column for each permanent field, and the newest `limit` records. `contents` names
-        the roles to read too, such as `["input"]`. The ledger records which ones were read.
+        It has a column for each permanent field, and the newest `limit` records that are not
+        retracted. `contents` names the roles to read too, such as `["input"]`. The ledger records
+        which ones were read.
         """
         if limit is not None and limit < 1:
             raise invalid("limit", "must be at least 1")
@@ -383,12 +388,10 @@ class Client(Cache):
             builder.add_contents(self._connection.read_many(wanted))
 
     def _add_drafts(self, drafts: list[Draft], deduplicate: bool) -> None:
-        for outcome in self._connection.add(drafts, [None] * len(drafts), False, deduplicate):
-            if isinstance(outcome, CandorError):
-                raise outcome
+        all_added(self._connection.add(drafts, [None] * len(drafts), False, deduplicate))
 
     def _change_hold(self, record: Record) -> HoldChange:
-        recorded = _single_result(self._send([record], True, False))
+        (recorded,) = all_added(self._send([record], True, False))
         return to_hold_change(recorded, self._connection.describe_hold(recorded))
 
     def _send(
@@ -452,11 +455,11 @@ class AsyncClient(AsyncCache):
     ) -> Recorded:
         """See `Client.add`."""
         record = Record(subject, fields, kind, schema, contents or {})
-        return _single_result(await self.add_all([record], sealed=sealed, deduplicate=deduplicate))
+        return (await self.add_all([record], sealed=sealed, deduplicate=deduplicate))[0]
 
     async def add_all(
         self, records: Sequence[Record], *, sealed: bool = True, deduplicate: bool = False
-    ) -> list[Recorded | CandorError]:
+    ) -> list[Recorded]:
         """See `Client.add_all`."""
         outcomes = await self._send(records, sealed, deduplicate)
         for hold in _of_kind("hold", outcomes):
@@ -465,7 +468,7 @@ class AsyncClient(AsyncCache):
         added = _of_kind("outcome", outcomes) + _of_kind("review", outcomes)
         if added and (warning := await self._connection.check_outcomes(added)):
             warn(warning)
-        return outcomes
+        return all_added(outcomes)
 
     async def find(
         self,
@@ -647,7 +650,7 @@ class AsyncClient(AsyncCache):
             builder.add_contents(await self._connection.read_many(wanted))
 
     async def _change_hold(self, record: Record) -> HoldChange:
-        recorded = _single_result(await self._send([record], True, False))
+        (recorded,) = all_added(await self._send([record], True, False))
         return to_hold_change(recorded, await self._connection.describe_hold(recorded))
 
     async def _send(
@@ -750,10 +753,3 @@ def _to_identifiers(*values: Identifier | None) -> list[str | None]:
 
 def _of_kind(kind: str, results: list[Recorded | CandorError]) -> list[Recorded]:
     return [result for result in results if isinstance(result, Recorded) and result.kind == kind]
-
-
-def _single_result(outcomes: list[Recorded | CandorError]) -> Recorded:
-    (outcome,) = outcomes
-    if isinstance(outcome, CandorError):
-        raise outcome
-    return outcome

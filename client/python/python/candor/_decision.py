@@ -96,7 +96,7 @@ class Content:
             fields["contents"] = "too-long"
 
     def warn_of_losses(self, role: str, is_stored: bool) -> None:
-        self.capture.warn_of_losses(is_stored)
+        self.capture.warn_of_losses()
         if is_stored and self.text is None:
             warn(f"the {role} has more than 2 MiB, so only its hash is recorded")
 
@@ -173,7 +173,7 @@ class Decision:
     """The decisions inside this one that were recorded before any person was known."""
 
     def __repr__(self) -> str:
-        state = "recorded" if self.entry else "not recorded"
+        state = "recorded" if self.entry else "unconfirmed"
         return f"Decision({self.decision_id!r}, prediction={self.prediction!r}, {state})"
 
     def __enter__(self) -> Decision:
@@ -246,7 +246,7 @@ class Decision:
             if not has_failed:
                 raise
             # The program's own exception must reach its handlers.
-            _log.error("the failed decision `%s` was not recorded: %s", self.decision_id, problem)
+            _log.error("cannot record the failed decision `%s`: %s", self.decision_id, problem)
 
     def _stated_person(self) -> Any:
         return self.fields.get("person") if self.person is None else self.person

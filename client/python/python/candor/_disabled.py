@@ -96,7 +96,7 @@ class DisabledConnection:
     def set_attested(self, *_: object) -> Any:
         return self._respond(NotRecorded())
 
-    def draft(self, record: RawRecord, _has_own_digests: bool) -> DisabledDraft:
+    def draft(self, record: RawRecord, *_: object) -> DisabledDraft:
         return DisabledDraft(record)
 
     def recorded_input_hash(self, _digest: str) -> None:

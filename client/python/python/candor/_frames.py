@@ -30,8 +30,8 @@ class FrameBuilder:
         self._rows: list[dict[str, Any]] = []
 
     def add(self, entry: Recorded) -> None:
-        """Adds a row, unless the entry is about the cache."""
-        if entry.kind is not None:
+        """Adds a row, unless the entry is retracted or about the cache."""
+        if entry.kind is not None and not entry.retracted:
             self.entries.append(entry)
             self._rows.append(_to_row(entry))
 

@@ -16,7 +16,7 @@ from typing import Any, TypeVar, overload
 from candor import _recent
 from candor._buffered import BufferedClient
 from candor._candor import Connection, Recorded
-from candor._capture import Capture, check_fields
+from candor._capture import Capture
 from candor._client import Client
 from candor._decision import Content, Decision, Observation, link_to_enclosing
 from candor._legacy import encode_as_released
@@ -24,7 +24,15 @@ from candor._models import RecordedModel
 from candor._objects import is_service
 from candor._observe import Observer
 from candor._recorder import Policy, Recorder, number_field
-from candor._requests import Identifier, OwnDigest, Record, format_time, source_id, to_time
+from candor._requests import (
+    DecidedRecord,
+    Identifier,
+    OwnDigest,
+    Record,
+    format_time,
+    source_id,
+    to_time,
+)
 from candor._retries import Bounded, digest
 from candor._rules import to_rule
 from candor._tables import is_large_sparse_matrix, unpack
@@ -35,7 +43,7 @@ from candor._values import (
     to_identifier,
 )
 from candor._warnings import warn
-from candor.errors import CandorError, CandorWarning, OutcomeUnknown
+from candor.errors import CandorWarning, OutcomeUnknown
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -52,7 +60,7 @@ class AuditEntry:
     """The SHA-256 digest of the input as JSON with sorted keys, which anybody can compute."""
     prediction: Any
     confidence: float | None
-    risk_tier: str
+    risk_tier: str | None
     human_review_required: bool
     timestamp: float
     latency_ms: float | None
@@ -74,6 +82,8 @@ class AIAuditLogger(Recorder):
     It uses `client`, or a new `Client()` with the default configuration. With `spool`, a directory
     or a `BufferedClient`, it works in buffered mode and does not wait for the cluster.
 
+    `risk_tier` is `low`, `medium`, `high` or `critical`. Without it, decisions have none.
+
     `category`, `policy` and `purpose` go into each decision that states none of its own. A policy
     is an ID, or a mapping with `id`, `version` and `outcome`. Decisions from the `environment`
     `staging` or `shadow` take no effect: they decide no case, and are not judged.
@@ -85,7 +95,7 @@ class AIAuditLogger(Recorder):
         self,
         model_id: str,
         model_version: str,
-        risk_tier: str = "medium",
+        risk_tier: str | None = None,
         environment: str = "production",
         *,
         client: Client | None = None,
@@ -164,7 +174,7 @@ class AIAuditLogger(Recorder):
         )
         if deduplicate and (decision is None or occurred is None):
             raise invalid("deduplicate", "requires `decision_id` and `timestamp`")
-        data, former_data, input_hash = _encode_input(input_data, store_input)
+        data, former_data, input_hash = _encode_input(input_data)
         fields = self._fields(trace_id, prediction, confidence, score, human_review_required)
         fields.update(
             input_hash=OwnDigest(input_hash), explanation_ref=explanation_ref, person=person
@@ -178,10 +188,13 @@ class AIAuditLogger(Recorder):
         decision, occurred, latency_ms = attempt
         fields["occurred"] = format_time(occurred)
         fields.update(number_field("latency_ms", latency_ms, -math.inf, math.inf))
-        if deduplicate and store_input and former_data != data:
-            former = Record(decision, fields, contents={"input": former_data})
+        if deduplicate:
+            # A retry may follow an attempt of 0.6.0, which stated a risk tier if nobody had.
+            former_fields = {"risk": "medium", **fields} if self.risk_tier is None else fields
+            former_contents = {"input": former_data} if store_input else {}
+            former = Record(decision, former_fields, contents=former_contents)
             fields["source_id"] = source_id(former)
-        record = Record(decision, fields, contents={"input": data} if store_input else {})
+        record = DecidedRecord(decision, fields, contents={"input": data} if store_input else {})
         try:
             recorded_hash = self._add(record, deduplicate)
         except BaseException as error:
@@ -281,7 +294,8 @@ class AIAuditLogger(Recorder):
                 function that takes the same arguments and returns the ID.
             decision_id_from: The same for the decision's ID, which is otherwise random.
             trace_id_from: The same for the trace's ID.
-            ignore: The names of parameters to leave out, such as one with a credential.
+            ignore: The names of parameters to leave out. One that looks like a credential is
+                always replaced with a placeholder.
             store_input: Whether to store the arguments, or only their digest.
             store_output: Whether to store the result, or only its digest.
         """
@@ -314,7 +328,8 @@ class AIAuditLogger(Recorder):
         `persons` have a value for each row. A row that repeats its ID's decision counts once.
 
         With `threshold` or `rule`, each of them records that decision, and `predict` returns it.
-        Without, the model's own label is recorded, and a call that does not return it warns.
+        Without, `predict` records the model's own label. The other methods return only a score, so
+        they record that, as a model call, and `RecordedModel.decide` adds the decisions.
 
         The prediction, its probability as `confidence`, the `score` and the rule's name are
         permanent. The row is erasable content.
@@ -327,7 +342,7 @@ class AIAuditLogger(Recorder):
             rule: A function from one row's score to its decision. With more than two classes, it
                 gets a list.
             rule_name: The text to record. It defaults to the threshold, or the function's name.
-            scores_only: Whether to record no decision until `RecordedModel.decide` is called.
+            scores_only: Whether the result of `predict` is only a score too, as a regression's is.
             store_input: Whether to store each row, or only its digest.
             fields: Further fields of every decision, such as `{"category": "loan"}`.
         """
@@ -339,7 +354,6 @@ class AIAuditLogger(Recorder):
         own_rule = to_rule(model, threshold, labels, rule, rule_name)
         if scores_only and own_rule is not None:
             raise invalid("scores_only", "cannot be combined with `threshold` or `rule`")
-        check_fields(fields or {})
         return RecordedModel(model, self, store_input, dict(fields or {}), own_rule, scores_only)
 
     def flush(self, timeout: float | None = 30.0) -> None:
@@ -384,11 +398,10 @@ class AIAuditLogger(Recorder):
                 content.attach(role, stored[role], own, contents)
         stated = {name: it for name, it in own.items() if it is not None}
         fields = {**self._context(), **decision.fields, **stated}
-        record = Record(decision.decision_id, fields, contents=contents)
+        record = DecidedRecord(decision.decision_id, fields, contents=contents)
         recorded_hash = self._add(record, False)
         try:
             self._check_person(record)
-            check_fields(decision.fields)
             _warn_of_losses(stored, seen)
             for name, value in decision.fields.items():
                 if fields[name] is not value and str(fields[name]) != str(value):
@@ -428,8 +441,6 @@ class AIAuditLogger(Recorder):
             plain = record.fields.get("input_hash")
             return None if plain is None else self.client._connection.recorded_input_hash(plain)
         (outcome,) = self.client.add_all([record], sealed=False, deduplicate=deduplicate)
-        if isinstance(outcome, CandorError):
-            raise outcome
         return outcome.fields.get("input_hash") if isinstance(outcome, Recorded) else None
 
 
@@ -444,7 +455,7 @@ def _warn_of_losses(stored: dict[str, bool], seen: Observation) -> None:
             content.warn_of_losses(role, stored[role])
 
 
-def _encode_input(value: Any, is_stored: bool) -> tuple[str, str, str]:
+def _encode_input(value: Any) -> tuple[str, str, str]:
     """Returns the input as JSON, the same as earlier releases stored it, and its SHA-256 digest."""
     if isinstance(value, Iterator) and not hasattr(value, "keys"):
         value = as_mapping(value, "input_data")
@@ -456,7 +467,7 @@ def _encode_input(value: Any, is_stored: bool) -> tuple[str, str, str]:
 
     capture = Capture(is_strict=True)
     data = capture.encode(value if named is None else named, "input_data")
-    capture.warn_of_losses(is_stored)
+    capture.warn_of_losses()
 
     # An input that a release accepted keeps its digest, by which it may be looked up.
     if not capture.has_coordinates:

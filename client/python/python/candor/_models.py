@@ -17,9 +17,9 @@ from candor._client import Client, DeferredClient
 from candor._columns import check_alignment, to_column
 from candor._decision import Content
 from candor._recorder import Recorder
-from candor._requests import Record
+from candor._requests import DecidedRecord, Record
 from candor._rules import Rule, to_rule_name
-from candor._runs import UNRETURNED, Run
+from candor._runs import Run
 from candor._tables import by_name
 from candor._values import invalid, simplify, to_identifier
 
@@ -97,7 +97,7 @@ class RecordedModel:
         return importlib.import_module("sklearn.base").clone(self.model)
 
     def decide(self, ids: Any, decisions: Any, *, rule_name: str | None = None) -> None:
-        """Records what was decided on the scores of a model that has `scores_only`.
+        """Records what was decided on the scores that this model has returned.
 
         Any process can call it. Each decision takes over the score and the person of its ID, except
         in buffered mode and without the right `read`. Those are then only in the same case.
@@ -123,7 +123,7 @@ class RecordedModel:
                 fields["person"] = [scored["person"], *scored["candor_persons"]]
             if rule_name is not None:
                 fields["candor_rule"] = to_rule_name(rule_name)
-            records.append(Record(name, fields))
+            records.append(DecidedRecord(name, fields))
 
         run = Run(self._recorder, records)
         run.compare()
@@ -140,9 +140,7 @@ class RecordedModel:
         scores = [found.latest.fields if found.latest else {} for found in precedents]
         for name, fields in zip(ids, scores, strict=True):
             if fields.get("model") != model:
-                raise invalid(
-                    "ids", f"`{name}` has no latest score of this model: see `scores_only`"
-                )
+                raise invalid("ids", f"`{name}` has no latest score of this model")
         return scores
 
     def _call(
@@ -170,30 +168,29 @@ class RecordedModel:
         persons = [None] * count if persons is None else to_column(persons, "persons", count)
 
         result, rows = self._predict(method, is_label, X, options, count)
-        is_unreturned = not is_label and self._rule is None and not self._scores_only
+        is_score = self._gives_score(is_label)
         classes = simplify(getattr(self.model, "classes_", None), "classes_")
 
         records = []
         for name, person, content, row in zip(names, persons, inputs, rows, strict=True):
-            fields = {**self._row_fields(row, classes), "person": person}
-            if is_unreturned:
-                fields[UNRETURNED] = True
+            fields = {**self._row_fields(row, classes, is_score), "person": person}
             contents = {"input": content}
-            if not is_label or self._scores_only:
+            if not is_label or is_score:
                 contents["output"] = Content.from_value(row["output"], "output")
-            records.append(self._to_record(name, fields, contents))
+            kind = "inference" if is_score else "decision"
+            records.append(self._to_record(name, kind, fields, contents))
 
         run = Run(self._recorder, records)
         if ids is not None:
             run.compare()
-        # The label of such a model follows its user's threshold.
-        has_threshold = any(hasattr(self.model, name) for name in ("threshold", "best_threshold_"))
-        if is_unreturned and not has_threshold:
-            run.warn_of_labels(method)
 
         self.last_run = run.id
         run.send()
         return result
+
+    def _gives_score(self, is_label: bool) -> bool:
+        """Whether a call leaves the decision to its caller, so that none is recorded."""
+        return self._rule is None and (self._scores_only or not is_label)
 
     def _predict(
         self, method: str, is_label: bool, X: Any, options: dict[str, Any], count: int | None = None
@@ -203,7 +200,7 @@ class RecordedModel:
         scorers = ("predict_proba", "decision_function", "predict")
         scorer = next(name for name in scorers if hasattr(self.model, name))
         needed = {"score": scorer}
-        if self._rule is None and not self._scores_only:
+        if self._rule is None and not self._gives_score(is_label):
             needed = {"label": "predict", **(needed if scorer == "predict_proba" else {})}
 
         results = {
@@ -236,7 +233,7 @@ class RecordedModel:
             return values[-1]
         return values
 
-    def _row_fields(self, row: dict[str, Any], classes: Any) -> dict[str, Any]:
+    def _row_fields(self, row: dict[str, Any], classes: Any, is_score: bool) -> dict[str, Any]:
         prediction = _rounded(row.get("label"))
         if isinstance(prediction, list) and len(prediction) == 1:
             (prediction,) = prediction
@@ -249,7 +246,7 @@ class RecordedModel:
             # Under a tuned threshold, this is not the highest probability.
             confidence = by_class.get(prediction)
             score = values[1] if len(by_class) == 2 else None
-        if (self._rule or self._scores_only) and type(self._to_score(values)) in (int, float):
+        if (self._rule or is_score) and type(self._to_score(values)) in (int, float):
             score = self._to_score(values)
 
         fields = self._fields(prediction, confidence, score)
@@ -264,15 +261,14 @@ class RecordedModel:
         return {**self._recorder._context(), **self.fields, **stated}
 
     def _to_record(
-        self, decision_id: str, fields: dict[str, Any], contents: dict[str, Content]
+        self, decision_id: str, kind: str, fields: dict[str, Any], contents: dict[str, Content]
     ) -> Record:
         texts: dict[str, str] = {}
         for role, content in contents.items():
             is_stored = self.store_input or role != "input"
             content.attach(role, is_stored, fields, texts)
             content.warn_of_losses(role, is_stored)
-        kind = "inference" if self._scores_only else "decision"
-        return Record(decision_id, fields, kind, contents=texts)
+        return DecidedRecord(decision_id, fields, kind, contents=texts)
 
 
 def _refuse(method: str, *_arguments: Any, **_options: Any) -> NoReturn:

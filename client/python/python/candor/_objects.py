@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from types import MemberDescriptorType
 from typing import Any
 
-from candor._candor import describe_credential
+from candor._candor import is_credential
 
 _SERVICE_METHODS = (
     "__aenter__",
@@ -77,11 +77,11 @@ def is_secret_text(text: str) -> bool:
     return _SECRET_TEXT.search(text) is not None
 
 
-def find_credential(name: object, value: object) -> str | None:
-    """Describes a dict's member if it is a credential. The result is safe to log."""
+def has_credential(name: object, value: object) -> bool:
+    """Whether a dict's member or an argument is one. This asks for more than `is_secret_name`."""
     if not isinstance(value, str):
-        return None
-    return describe_credential(str(name).encode(errors="replace"), value.encode(errors="replace"))
+        return False
+    return is_credential(str(name).encode(errors="replace"), value.encode(errors="replace"))
 
 
 def attributes(value: Any) -> dict[str, Any] | None:

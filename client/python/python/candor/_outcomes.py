@@ -42,9 +42,10 @@ def to_outcomes(connection: Connection, ids: Any, truth: Any, occurred: Any) -> 
 
     columns = {"truth": "truth", "occurred": "occurred"}
     records = to_records(connection, _Table(rows), "ids", "", columns, {}, "outcome")
-
-    # The truth of a case is the one that was recorded last.
-    return sorted(records, key=_stated_time)
+    for record in records:
+        if json.loads(record.fields).get("occurred") is None:
+            raise invalid("occurred", f"is missing for `{record.subject}`, so no outcome was added")
+    return records
 
 
 def _to_label(value: Any) -> Any:
@@ -62,10 +63,3 @@ def _to_time(value: Any) -> Any:
     """A date means that day in UTC, as in a search."""
     value = simplify(value, "occurred")
     return _DATE.sub(r"\1T00:00:00Z", value) if isinstance(value, str) else value
-
-
-def _stated_time(record: Draft) -> str:
-    time = json.loads(record.fields).get("occurred")
-    if time is None:
-        raise invalid("occurred", f"is missing for `{record.subject}`, so no outcome was added")
-    return str(time).removesuffix("Z")

@@ -9,9 +9,9 @@ from decimal import Decimal
 from typing import Any
 
 from candor._destination import Destination
-from candor._requests import Identifier, Record
+from candor._requests import DecidedRecord, Identifier
 from candor._values import simplify, to_identifier
-from candor.errors import CandorError, SpoolError
+from candor.errors import SpoolError
 
 Policy = str | Mapping[str, str]
 
@@ -23,7 +23,7 @@ class Recorder(Destination):
 
     model_id: str
     model_version: str
-    risk_tier: str
+    risk_tier: str | None
     environment: str
 
     # A logger that an earlier release pickled lacks these.
@@ -62,16 +62,14 @@ class Recorder(Destination):
 
     def _link(self, decision_ids: list[Identifier], person: Any) -> None:
         """Names the person of recorded decisions, so that searches and erasures reach them."""
-        links = [Record(case, {"person": person}, kind="person_link") for case in decision_ids]
+        links = [DecidedRecord(case, {"person": person}, "person_link") for case in decision_ids]
         if self.buffer is not None:
             # The spool may have been closed or filled since it took the decisions.
             with contextlib.suppress(SpoolError):
                 self.buffer.add_all(links)
                 return
 
-        for outcome in self.client.add_all(links, sealed=False):
-            if isinstance(outcome, CandorError):
-                raise outcome
+        self.client.add_all(links, sealed=False)
 
 
 def _to_flag(value: Any) -> Any:
@@ -88,6 +86,9 @@ def _to_scalar(value: Any, name: str) -> Any:
 def _risk_field(value: Any) -> dict[str, Any]:
     """Keeps a tier that the schema does not know, but under a name that reports do not rely on."""
     value = simplify(value, "risk_tier")
+    if value is None:
+        return {}
+
     tier = value.lower() if isinstance(value, str) else value
     return {"risk": tier} if tier in _RISK_TIERS else {"raw_risk": value}
 

@@ -15,7 +15,7 @@ from uuid import UUID
 
 from candor._candor import Connection, Draft, Fields
 from candor._values import as_mapping, encode, encode_plain, invalid, simplify, to_identifier
-from candor._warnings import check_names, check_subject, warn
+from candor._warnings import check_names, warn
 from candor.errors import FieldError
 
 FieldsLike: TypeAlias = Fields | Mapping[str, Any]
@@ -62,6 +62,14 @@ class Record:
     """The schema to validate against. Defaults to `candor.<kind>/1`."""
     contents: Mapping[str, str | bytes] = field(default_factory=dict)
     """Text or bytes by role, such as `prompt`. They are stored encrypted and can be erased."""
+
+
+class DecidedRecord(Record):
+    """The record of something that has happened already. A mistake in it is mended, not refused."""
+
+    @classmethod
+    def of(cls, record: Record) -> DecidedRecord:
+        return cls(record.subject, record.fields, record.kind, record.schema, record.contents)
 
 
 def request_fields(
@@ -182,11 +190,10 @@ def to_record(
             fields["source_id"] = os.urandom(16).hex()
 
     raw = to_raw_record(Record(record.subject, fields, record.kind, record.schema, record.contents))
-    subject, kind, schema, _, _ = raw
-    check_subject(subject)
+    _, kind, schema, _, _ = raw
     check_names(kind, schema, fields)
 
-    draft = connection.draft(raw, has_own_digests(fields))
+    draft = connection.draft(raw, has_own_digests(fields), isinstance(record, DecidedRecord))
     for message in draft.warnings(permanent):
         warn(message)
     return draft

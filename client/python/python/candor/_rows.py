@@ -13,7 +13,7 @@ from candor._candor import Connection, Draft, FrameMapper, Recorded
 from candor._disabled import DisabledConnection, refuse_holds
 from candor._requests import Record, to_raw_record, to_record_fields
 from candor._values import encode, encode_plain, invalid, simplify, to_identifier
-from candor._warnings import check_names, check_subject, warn
+from candor._warnings import check_names, warn
 from candor.errors import CandorError, FieldError
 
 
@@ -48,12 +48,15 @@ def to_records(
     for position, row in enumerate(rows):
         with _naming_row(position):
             subject = _to_subject(row[id_column], id_column, id_prefix)
-            check_subject(subject)
             values = {**fields, **{field: row[name] for field, name in stated.items()}}
             records.append(_to_record(subject, kind, values, {name: row[name] for name in inputs}))
             texts.append(_to_json({str(name): row[name] for name in (*stated.values(), *inputs)}))
 
-    mapped, questions = mapper.map(connection, texts)
+    try:
+        mapped, questions = mapper.map(connection, texts)
+    except ValueError as error:
+        raise invalid("columns", str(error)) from None
+
     warnings = dict.fromkeys(questions)
     drafts = []
     for position, (record, (converted, recognised)) in enumerate(zip(records, mapped, strict=True)):
@@ -98,7 +101,7 @@ def _add_recognised(
     """Adds the fields that the mapper has found. Returns the valid record, and the warnings."""
 
     def draft_with(fields: dict[str, Any]) -> Draft:
-        return connection.draft(to_raw_record(_with_fields(record, fields)), False)
+        return connection.draft(to_raw_record(_with_fields(record, fields)), False, False)
 
     added = {
         field: json.loads(value)

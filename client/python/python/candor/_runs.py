@@ -14,10 +14,11 @@ from candor._decision import link_to_enclosing
 from candor._recorder import Recorder
 from candor._requests import Record, format_time, to_record
 from candor._values import encode, invalid
-from candor._warnings import warn
 from candor.errors import CandorError
 
 RUN = "candor_run"
+
+# Up to 0.6.0, it marked a label that the program never got.
 UNRETURNED = "candor_unreturned"
 
 # One request, so that an outage costs one timeout.
@@ -65,31 +66,23 @@ class Run:
             Precedent(has_other_person=_recent.has_other_person(self._connection, record))
             for record in self._records
         ]
-        pairs = list(zip(self._records, precedents, strict=True))
+        pairs = zip(self._records, precedents, strict=True)
         _recent.warn_of_other_persons([record for record, found in pairs if found.has_other_person])
 
         own_id = self.id
         oldest = format_time(self._started - _SKIPPED_WITHIN)
-        for position, (record, found) in enumerate(pairs):
+        for position, found in enumerate(precedents):
             if found.latest is None or not found.is_repeat:
                 continue
 
             stored = found.latest.fields
             if str(stored.get(RUN)).endswith(self._digest):
                 self.id = stored[RUN]
-            is_now_returned = UNRETURNED in stored and UNRETURNED not in record.fields
-            if found.latest.time > oldest and not is_now_returned:
+            if found.latest.time > oldest and UNRETURNED not in stored:
                 self._skipped[position] = found.latest
 
         if self.id != own_id:
             self._drafts = self._convert()
-
-    def warn_of_labels(self, method: str) -> None:
-        if len(self._skipped) < len(self._records):
-            warn(
-                f"`{method}` returns scores, but the model's own label is recorded, which may not "
-                "be your decision: pass `threshold`, `rule` or `scores_only=True` to `wrap`"
-            )
 
     def send(self) -> None:
         # Retracting the run that recorded them must not take what this one has decided too.

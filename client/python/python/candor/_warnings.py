@@ -8,7 +8,7 @@ import sys
 import warnings
 from collections.abc import Iterable
 
-from candor._candor import field_warnings, subject_warning
+from candor._candor import field_warnings
 from candor.errors import CandorWarning
 
 _PACKAGE = os.path.dirname(__file__) + os.sep
@@ -20,12 +20,6 @@ def warn(message: str) -> None:
     while frame.f_back is not None and frame.f_code.co_filename.startswith(_PACKAGE):
         frame, level = frame.f_back, level + 1
     warnings.warn(message, CandorWarning, stacklevel=level)
-
-
-def check_subject(subject: str) -> None:
-    """Warns of a decision ID that identifies a person."""
-    if (message := subject_warning(subject)) is not None:
-        warn(message)
 
 
 def check_names(kind: str, schema: str, names: Iterable[object]) -> None:

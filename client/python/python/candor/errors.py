@@ -16,10 +16,13 @@ class CandorError(Exception):
         erasure: If an erasure failed after it had begun, the `Erasure` with what it did. It is not
             pickled, but the message has its summary.
         output: If `get_or_compute` failed after the computation, its output. It is not pickled.
+        results: If `add_all` failed, a `Recorded` or a `CandorError` for each record, in order. It
+            is not pickled.
     """
 
     erasure: Any = None
     output: Any = None
+    results: Any = None
 
     def __init__(
         self, message: str, code: str = "", fault: str = "caller", request_id: str | None = None
@@ -39,7 +42,7 @@ class ConfigError(CandorError):
 
 
 class FieldError(CandorError, ValueError):
-    """An argument is invalid. Nothing was changed."""
+    """An argument is invalid. Nothing was changed, apart from the valid records of `add_all`."""
 
 
 class Conflict(CandorError):

@@ -4,7 +4,6 @@
 //! that the gateway chose for that session. The record notes a digest of the typed ID, by which
 //! searches and retries find it. Where the writer cannot tell, the record stays where it is.
 
-use std::borrow::BorrowMut;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,11 +17,11 @@ use candor_records::record::names;
 use candor_records::record::schema::{RecordKind, field};
 use candor_records::record::view::Record;
 
+use super::Placing;
 use crate::client::Client;
 use crate::error::{Error, Fault, list_cases};
 use crate::record::person::stated_persons;
 use crate::record::search::{NextPage, by_decision, by_trace};
-use crate::request::parsed::ParsedRecord;
 use crate::request::record::NewRecord;
 use crate::scope::id::CaseSet;
 use crate::scope::links::calls::{is_remark, names_of};
@@ -34,97 +33,10 @@ const GATEWAY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size of the first page of the records that were added under one ID.
 const JOINED_PAGE_SIZE: u32 = 64;
 
-/// What kind of writer asks.
-#[derive(Clone, Copy, Debug)]
-pub struct Joining {
-    /// Whether it looks for duplicates next. A record then goes where its earlier copy went.
-    pub may_repeat: bool,
-    /// Whether it may wait for gateways. A gateway would wait for itself.
-    pub may_wait: bool,
-}
-
-impl Joining {
-    /// A program that adds new records.
-    pub const NEW: Self = Self {
-        may_repeat: false,
-        may_wait: true,
-    };
-
-    /// One that may have added them before.
-    pub const REPEATED: Self = Self {
-        may_repeat: true,
-        may_wait: true,
-    };
-}
-
 /// A case that a record could join, with the pseudonyms that its calls have.
 type Chats = BTreeMap<String, BTreeSet<String>>;
 
-/// Moves each record to the case that its ID stands for: that of a turn, of a held session, or of a
-/// review's chat. Returns a warning for each ID that leads to several chats.
-///
-/// # Errors
-/// Fails only while the ledger is unavailable.
-pub async fn move_to_cases(
-    client: &Client,
-    records: &mut [impl BorrowMut<NewRecord>],
-    joining: Joining,
-) -> Result<Vec<String>, Error> {
-    client.move_by_ids(records).await?;
-    let records = records.iter_mut().map(BorrowMut::borrow_mut).collect();
-    join(client, records, joining).await
-}
-
-/// Does the same for reviews and outcomes alone, and spares [`Client::add_parsed`] those lookups.
-///
-/// # Errors
-/// See [`move_to_cases`].
-pub async fn join_parsed(
-    client: &Client,
-    records: impl IntoIterator<Item = &mut ParsedRecord>,
-    joining: Joining,
-) -> Result<Vec<String>, Error> {
-    let mut unplaced = Vec::new();
-    for parsed in records {
-        if !std::mem::replace(&mut parsed.is_placed, true) {
-            unplaced.push(&mut parsed.record);
-        }
-    }
-    join(client, unplaced, joining).await
-}
-
 impl Client {
-    /// Moves each record that has a turn's ID to the case of that turn, each hold that has a
-    /// session's ID to the case of that session, and each review and outcome to its chat.
-    /// [`Client::add_records`] does this itself, but a search for duplicates must come after it.
-    ///
-    /// # Errors
-    /// See [`Client::turn_cases`].
-    pub(crate) async fn move_to_cases(
-        &self,
-        records: &mut [impl BorrowMut<NewRecord>],
-    ) -> Result<(), Error> {
-        move_to_cases(self, records, Joining::REPEATED)
-            .await
-            .map(drop)
-    }
-
-    pub(crate) async fn place_new(&self, records: &mut [NewRecord]) -> Result<(), Error> {
-        log_warnings(&move_to_cases(self, records, Joining::NEW).await?);
-        Ok(())
-    }
-
-    pub(crate) async fn place_new_parsed(&self, records: &mut [ParsedRecord]) -> Result<(), Error> {
-        self.move_by_ids(records).await?;
-        log_warnings(&join_parsed(self, records, Joining::NEW).await?);
-        Ok(())
-    }
-
-    pub(crate) async fn place_repeated(&self, records: &mut [ParsedRecord]) -> Result<(), Error> {
-        join_parsed(self, records, Joining::REPEATED).await?;
-        Ok(())
-    }
-
     /// Whether the token may search records. Asking first keeps a denial out of the access trail.
     pub(crate) async fn may_search(&self) -> Result<bool, Error> {
         let rights = ["read", "audit", "entries"];
@@ -133,23 +45,17 @@ impl Client {
     }
 }
 
-fn log_warnings(warnings: &[String]) {
-    for warning in warnings {
-        tracing::warn!("{warning}");
-    }
-}
-
 #[compiled_once]
-async fn join(
+pub(super) async fn join(
     client: &Client,
     mut records: Vec<&mut NewRecord>,
-    joining: Joining,
+    placing: Placing,
 ) -> Result<Vec<String>, Error> {
     if records.iter().all(|record| typed_id(record).is_none()) {
         return Ok(Vec::new());
     }
 
-    match try_to_join(client, &mut records, joining).await {
+    match try_to_join(client, &mut records, placing).await {
         Err(error) if error.fault() == Fault::World => Err(error),
         // Recording goes on for a writer that cannot search.
         joined => Ok(joined.unwrap_or_default()),
@@ -159,13 +65,13 @@ async fn join(
 async fn try_to_join(
     client: &Client,
     records: &mut [&mut NewRecord],
-    joining: Joining,
+    placing: Placing,
 ) -> Result<Vec<String>, Error> {
     if !client.may_search().await? {
         return Ok(Vec::new());
     }
 
-    if joining.may_repeat {
+    if placing.may_repeat {
         follow_earlier_copies(client, records).await?;
     }
 
@@ -182,7 +88,7 @@ async fn try_to_join(
         client,
         without_entries(client, ids).await?,
         records,
-        joining,
+        placing,
     )
     .await?;
 
@@ -270,7 +176,7 @@ async fn find_chats(
     client: &Client,
     ids: BTreeSet<String>,
     pending: &[&mut NewRecord],
-    joining: Joining,
+    placing: Placing,
 ) -> Result<BTreeMap<String, Chats>, Error> {
     if ids.is_empty() {
         return Ok(BTreeMap::new());
@@ -287,7 +193,7 @@ async fn find_chats(
     }
 
     // Even if the ID leads to a chat already, the one that is meant may still be in a journal.
-    if joining.may_wait {
+    if placing.may_wait {
         client.flush_gateways_within(GATEWAY_TIMEOUT).await?;
     }
     let sets = CaseSet::resolve_all(client, ids).await?;

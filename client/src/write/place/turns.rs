@@ -1,6 +1,5 @@
 //! Decides in which case a new record is stored if it has the ID from a gateway's response.
 
-use std::borrow::BorrowMut;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -89,17 +88,11 @@ impl Client {
 
     /// Moves each record that has a turn's ID to the case of that turn, and each hold that has a
     /// session's ID to the case of that session.
-    pub(super) async fn move_by_ids(
-        &self,
-        records: &mut [impl BorrowMut<NewRecord>],
-    ) -> Result<(), Error> {
-        let turns = records
-            .iter()
-            .filter_map(|record| turn_of(&record.borrow().subject));
+    pub(super) async fn move_by_ids(&self, records: &mut [&mut NewRecord]) -> Result<(), Error> {
+        let turns = records.iter().filter_map(|record| turn_of(&record.subject));
         let cases = self.wait_for_turn_cases(turns.collect()).await?;
 
         for record in records {
-            let record = record.borrow_mut();
             if let Some(case) = turn_of(&record.subject).and_then(|turn| cases.get(&turn)) {
                 record.subject = Subject::Decision(case.clone());
             } else if record.kind == RecordKind::Hold {

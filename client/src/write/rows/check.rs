@@ -27,13 +27,13 @@ use crate::write::stored_form::StoredForm;
 
 mod case;
 mod erased;
-pub(crate) mod returns;
+mod returns;
 mod unmatched;
 
 use case::{Case, Facet};
-pub use returns::{ExportSurvey, Repetition};
+pub(crate) use returns::{ExportSurvey, Repetition};
 use returns::{Series, SeriesId, series_id};
-pub use unmatched::UnmatchedOutcomes;
+pub(crate) use unmatched::UnmatchedOutcomes;
 
 /// Cached cases and records, at about a kilobyte each. Beyond this, the ledger is searched again.
 const KNOWN_MAX: usize = 60_000;

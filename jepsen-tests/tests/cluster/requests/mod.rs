@@ -11,6 +11,7 @@ mod concurrent;
 mod deliveries;
 mod idempotency;
 mod invalidated;
+mod keys;
 mod patterns;
 mod point_in_time;
 pub mod raw;

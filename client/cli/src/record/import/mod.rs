@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use candor_import::{Choices, Input, OnChange, Progress, Reporter};
+use candor_client::internal::OnChange;
+use candor_import::{Choices, Input, Progress, Reporter};
 use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
 

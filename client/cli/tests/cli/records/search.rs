@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use candor_client::internal::{ClientExt as _, Packer};
+use candor_client::internal::{ClientExt as _, Outgoing, Writer};
 use candor_client::{
     ChangeOptions, Client, ClientBuilder, Config, Deduplicator, NewRecord, PrivacyPolicy,
 };
@@ -36,10 +36,10 @@ fn call(case: &str, mut fields: Value) -> NewRecord {
 async fn add(client: Client, records: Vec<NewRecord>) {
     let records = records
         .into_iter()
-        .map(|record| client.parse_record(&record))
+        .map(|record| Outgoing::new(client.parse_record(&record)))
         .collect();
-    for outcome in Packer::new(client)
-        .add_records(records, ChangeOptions::default())
+    for outcome in Writer::for_gateway(&client)
+        .add(records, ChangeOptions::default())
         .await
     {
         outcome.unwrap();

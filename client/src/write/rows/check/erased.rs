@@ -152,8 +152,15 @@ impl ImportCheck {
     ///
     /// # Errors
     /// See [`Error`].
-    #[compiled_once]
     pub async fn redact(&mut self, records: &mut [NewRecord]) -> Result<Vec<bool>, Error> {
+        self.redact_each(Vec::from_iter(records)).await
+    }
+
+    #[compiled_once]
+    pub(crate) async fn redact_each(
+        &mut self,
+        records: Vec<&mut NewRecord>,
+    ) -> Result<Vec<bool>, Error> {
         if records.is_empty() {
             return Ok(Vec::new());
         }
@@ -179,7 +186,7 @@ impl ImportCheck {
             .await?;
 
         let mut redacted = Vec::with_capacity(records.len());
-        for ((record, mut roles), case) in records.iter_mut().zip(requested).zip(cases) {
+        for ((record, mut roles), case) in records.into_iter().zip(requested).zip(cases) {
             if let Some(case) = case.and_then(|subject| self.erasures.cases.get(&subject)) {
                 roles.extend(case.erased_roles.iter().cloned());
             }

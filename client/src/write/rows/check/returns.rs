@@ -34,7 +34,7 @@ pub(super) struct Series {
 
 /// What a first pass over all rows has shown about their files.
 #[derive(Clone, Debug, Default)]
-pub struct ExportSurvey {
+pub(crate) struct ExportSurvey {
     /// Each file with the kinds of which it has a record that the ledger never had.
     news: HashSet<(usize, String)>,
     /// By file and series. Only series whose value has changed take memory.
@@ -50,8 +50,7 @@ struct SeriesRows {
 
 /// The meaning of a row that the ledger has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Repetition {
+pub(crate) enum Repetition {
     /// The ledger agrees with the file.
     Current,
     /// Another value has replaced it, and nothing shows that the file is newer than that.

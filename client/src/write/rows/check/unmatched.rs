@@ -28,14 +28,14 @@ const NAMED_MAX: usize = 5;
 
 /// The IDs that have got an outcome, and have no decision in the ledger or in the same import.
 #[derive(Debug, Default)]
-pub struct UnmatchedOutcomes {
+pub(crate) struct UnmatchedOutcomes {
     subjects: BTreeSet<Subject>,
     has_more: bool,
 }
 
 impl UnmatchedOutcomes {
     /// Takes a record that `check` has accepted.
-    pub fn observe(&mut self, check: &ImportCheck, record: &NewRecord) {
+    pub(crate) fn observe(&mut self, check: &ImportCheck, record: &NewRecord) {
         if !is_follow_up(&record.kind) {
             self.subjects.remove(&record.subject);
         }
@@ -59,7 +59,7 @@ impl UnmatchedOutcomes {
     }
 
     /// Returns the warning, if there is such an ID.
-    pub fn warning(&self) -> Option<String> {
+    pub(crate) fn warning(&self) -> Option<String> {
         if self.subjects.is_empty() {
             return None;
         }
