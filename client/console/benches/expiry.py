@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from candor import CandorError, Client, Record
+from candor import Client, Record
 
 BASE_PORT = 27600
 BATCH = 1_000
@@ -40,8 +40,7 @@ def record(config: Path, cases: int) -> None:
             )
             for number in range(start, min(start + BATCH, cases))
         ]
-        errors = [error for error in client.add_all(records) if isinstance(error, CandorError)]
-        assert not errors, errors[0]
+        client.add_all(records)
 
 
 def megabytes(folder: Path) -> float:

@@ -132,7 +132,7 @@ class Lender(unittest.TestCase):
         self.assertEqual(len(list(self.client.find(person=PERSONS[0]))), 2)
         self.assert_ledger_equals_frame()
 
-    def test_measuring_records_nothing_and_a_label_that_nobody_got_is_marked(self):
+    def test_measuring_records_nothing_and_a_score_is_no_decision(self):
         model = self.logger.wrap(FITTED)
         for name in ("accuracy", "roc_auc", "neg_log_loss"):
             self.assertEqual(get_scorer(name)(model, X, Y), get_scorer(name)(FITTED, X, Y))
@@ -142,7 +142,6 @@ class Lender(unittest.TestCase):
         )
         permutation_importance(model, X, Y, scoring="f1", n_repeats=1)
         cross_val_score(model, X, Y, error_score="raise")
-        self.assertRaises(candor.CandorWarning, model.predict_proba, X)
         self.assertRaisesRegex(
             candor.CandorWarning,
             "credential",
@@ -153,9 +152,10 @@ class Lender(unittest.TestCase):
         )
         self.assertEqual(list(self.client.find()), [])
 
-        with self.assertWarns(candor.CandorWarning):
-            model.predict_proba(X[:1], ids=IDS[:1])
-        self.assertIn("the model's own label", self.run_program(CANDOR, "record", "show", IDS[0]))
+        model.predict_proba(X[:1], ids=IDS[:1])
+        (found,) = self.client.find(decision=IDS[0])
+        self.assertEqual((found.kind, found.fields.get("prediction")), ("inference", None))
+        self.assertAlmostEqual(float(found.fields["score"]), SCORES[0])
 
     def test_a_loggers_repeat_counts_once_and_takes_over_after_a_retraction(self):
         for trace in ("first", "second"):

@@ -299,19 +299,20 @@ class Owners(Served):
             [(*row["persons"], row["revoked"]) for row in listed], [("ann", True), ("cy", True)]
         )
 
-    def test_a_password_argument_is_warned_of_and_stays_out_of_a_persons_report(self):
+    def test_a_password_argument_is_never_stored(self):
         logger = candor.AIAuditLogger("m", "1", client=self.ledger.client)
 
         @logger.observe(person_from="customer")
         def score(customer, password):
             return "declined"
 
-        with self.assertWarnsRegex(candor.CandorWarning, "`password` .* looks like a credential"):
+        with self.assertWarnsRegex(candor.CandorWarning, "placeholder .*password"):
             score("of-claim-1", "hunter2-of-the-firm")
-        page, warnings = self.report("claim-1")
-        self.assertIn("credential removed", page)
+        page, _ = self.report("claim-1")
+        self.assertIn("password", page)
         self.assertNotIn("hunter2", page)
-        self.assertIn("credential", warnings)
+        (found,) = self.ledger.client.find(person="of-claim-1")
+        self.assertNotIn("hunter2", self.ledger.client.read(found.seq, "input"))
 
 
 if __name__ == "__main__":

@@ -141,14 +141,17 @@ class Records(unittest.TestCase):
         with self.assertRaises(candor.CandorError):
             self.client.read(match.seq, "texts")
 
-    def test_an_invalid_record_is_reported_and_the_others_are_added(self) -> None:
+    def test_an_invalid_record_raises_and_a_repeat_adds_the_others_once(self) -> None:
         good = candor.Record(self.decision, {"model": "m"})
         bad = candor.Record(self.decision, {"model": "m", "confidence": "high"})
-        first, second, third = self.client.add_all([good, bad, good], sealed=False)
-        self.assertIsInstance(first, candor.Recorded)
-        self.assertIsInstance(second, candor.FieldError)
-        self.assertIn("`confidence`: expected a number from 0 to 1", str(second))
-        self.assertIsInstance(third, candor.Recorded)
+        entries = []
+        for _ in range(2):
+            with self.assertRaisesRegex(candor.FieldError, "2 of 3 records") as caught:
+                self.client.add_all([good, bad, good], sealed=False)
+            first, second, third = caught.exception.results
+            self.assertIn("`confidence`: expected a number from 0 to 1", str(second))
+            entries += [first.seq, third.seq]
+        self.assertEqual(len(set(entries)), 2)
 
     def test_a_committed_record_or_result_is_proved_later(self) -> None:
         fields = candor.result_only_fields(self.decision, 1)

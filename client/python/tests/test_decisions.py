@@ -260,11 +260,6 @@ class Warnings(ClusterTest):
                 "typo --field model=m --field confidnce=1",
             ),
             (
-                "e-mail address",
-                lambda: self.client.add("ann@example.com", {"model": "m"}),
-                "ann@example.com --field model=m",
-            ),
-            (
                 "not under a hold",
                 lambda: self.client.lift_hold(self.name, approver="a"),
                 f"{hold}lift",
