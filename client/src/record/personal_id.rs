@@ -2,7 +2,7 @@
 
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_records::record::names;
-use candor_records::record::privacy::is_personal_text;
+use candor_records::record::privacy::is_personal_id;
 
 use super::search::spellings;
 use crate::client::Client;
@@ -11,7 +11,7 @@ impl Client {
     /// Returns an ID's pseudonym under each key, the one to write first. Only a personal ID has any.
     pub(crate) fn id_pseudonyms(&self, id: &str) -> Vec<String> {
         let typed = names::display(id);
-        if !is_personal_text(&typed) {
+        if !is_personal_id(&typed) {
             return Vec::new();
         }
 

@@ -172,7 +172,7 @@ impl Deduplicator {
             _ => by_fields(fields),
         };
         // If the source identifies it, the other fields need no pseudonyms.
-        let source = only_source(record).filter(|_| by_source);
+        let source = if by_source { only_source(record) } else { None };
         let fields = source.unwrap_or_else(|| record.record.clone());
 
         let known = self.known.entry(group_key(record)).or_default();
@@ -183,10 +183,10 @@ impl Deduplicator {
                 found.get().is_some()
             })
         };
-        let mut released = parsed.released_fields.iter().filter(|_| !by_source);
+        let mut released = parsed.released_fields.iter();
         if !known.is_empty()
             && (is_known(&fields, &identity)
-                || released.any(|fields| is_known(fields, &identity))
+                || (!by_source && released.any(|fields| is_known(fields, &identity)))
                 || earlier_forms.iter().any(|form| is_known(form, &by_fields)))
         {
             return found.get();

@@ -10,7 +10,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::internal::FieldErrorExt as _;
 use candor_macros::compiled_once;
-use candor_records::record::privacy::is_personal_text;
+use candor_records::record::privacy::is_personal_id;
 use candor_records::record::{names, persons, warnings};
 use serde_json::Value;
 
@@ -76,7 +76,7 @@ impl ParsedRecord {
 }
 
 fn personal_id(record: &NewRecord) -> Option<&str> {
-    decision_id(record).filter(|id| is_personal_text(&names::display(id)))
+    decision_id(record).filter(|id| is_personal_id(&names::display(id)))
 }
 
 fn decision_id(record: &NewRecord) -> Option<&str> {
@@ -129,6 +129,9 @@ pub(super) async fn mend_or_refuse(
         }
 
         for mistake in mistakes {
+            if !is_decided && matches!(mistake, Mistake::MisspeltPerson { .. }) {
+                tracing::warn!("{}", mistake.notice());
+            }
             mend(client, parsed, mistake, case);
         }
         refusals.push(None);

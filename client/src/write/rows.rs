@@ -202,7 +202,10 @@ impl RowWriter {
         records: &mut [NewRecord],
         rows: &mut [RowSource<K>],
     ) -> Result<Vec<String>, Error> {
-        let typed: Vec<_> = records.iter().map(|it| it.subject.clone()).collect();
+        let typed: Vec<_> = records
+            .iter()
+            .map(|record| record.subject.clone())
+            .collect();
         let placing = Placing {
             may_wait: !std::mem::replace(&mut self.has_waited, true),
             ..Placing::REPEATED

@@ -351,7 +351,10 @@ impl Writer {
             if let Some(roles) = self.erasures.erased_roles(&record).await? {
                 item.erased = Some(roles);
             }
-            let is_stand_in = item.attempt.queued().is_some_and(|it| it.is_stand_in);
+            let is_stand_in = item
+                .attempt
+                .queued()
+                .is_some_and(|queued| queued.is_stand_in);
             match &item.erased {
                 Some(_) if is_stand_in => self.erasures.redact(&mut item.parsed.record, &[]),
                 Some(roles) => self.erasures.redact(&mut item.parsed.record, roles),
@@ -491,7 +494,10 @@ impl Item {
         };
         Self {
             typed: parsed.record.subject.clone(),
-            erased: outgoing.attempt.queued().and_then(|it| it.erased.clone()),
+            erased: outgoing
+                .attempt
+                .queued()
+                .and_then(|queued| queued.erased.clone()),
             parsed,
             attempt: outgoing.attempt,
             is_decided: outgoing.is_decided,
@@ -513,8 +519,10 @@ impl Item {
         if let Some(queued) = self.attempt.queued() {
             return Some(queued.since);
         }
-        let first_attempt = self.request.filter(|_| self.is_retry)?;
-        Some(Micros::from_millis(first_attempt.unix_millis()))
+        if !self.is_retry {
+            return None;
+        }
+        Some(Micros::from_millis(self.request?.unix_millis()))
     }
 
     fn as_waiting(&self) -> Option<WaitingRecord> {
@@ -525,12 +533,8 @@ impl Item {
     /// Returns the record under each subject that its earlier copy may have.
     fn possible_copies(&self) -> Vec<ParsedRecord> {
         let mut copies = vec![self.parsed.without_contents()];
-        for subject in self
-            .attempt
-            .queued()
-            .iter()
-            .flat_map(|it| &it.earlier_subjects)
-        {
+        let subjects = self.attempt.queued().map(|queued| &queued.earlier_subjects);
+        for subject in subjects.into_iter().flatten() {
             let mut copy = self.parsed.without_contents();
             copy.record.subject = subject.clone();
             copies.push(copy);

@@ -695,8 +695,13 @@ fn a_short_row_is_rejected_if_its_texts_look_like_those_of_later_columns() {
 fn a_column_decision_that_repeats_beside_a_unique_id_is_ambiguous() {
     let questions = |text: &str, mapping: &str| {
         let (mapper, _) = scan(text, &Mapping::parse(mapping).unwrap()).unwrap();
-        let problems = mapper.ambiguities().into_iter().map(|it| it.problem);
-        problems.collect::<Vec<_>>()
+        let mut problems = Vec::new();
+        for question in mapper.ambiguities() {
+            if question.problem.contains("decision id") {
+                problems.push(question.problem);
+            }
+        }
+        problems
     };
     let parcels = "predictionId,model,decision\np-1,m,KEEP\np-2,m,SEND\np-3,m,SEND\np-3,m,SEND\n";
 
@@ -704,6 +709,10 @@ fn a_column_decision_that_repeats_beside_a_unique_id_is_ambiguous() {
         panic!("one question is expected");
     };
     assert!(problem.contains("`decision`") && problem.contains("`predictionId`"));
+
+    let numbered = parcels.replace("predictionId", "parcel_no");
+    assert_eq!(questions(&numbered, "").len(), 1);
+    assert_eq!(questions(&numbered.replace("SEND", "loan-2"), ""), [""; 0]);
 
     let chosen = "map = { decision = 'predictionId' }";
     assert_eq!(questions(parcels, chosen), [""; 0]);
@@ -751,6 +760,14 @@ fn a_log_of_calls_gives_its_failures_and_tokens_under_their_usual_names() {
         (
             r#""usage": {"input_tokens": 7, "cache_read_input_tokens": 90}"#,
             json!([null, 97, null]),
+        ),
+        (
+            r#""prompt_tokens": 7, "usage": {"completion_tokens": 2}"#,
+            json!([null, 7, 2]),
+        ),
+        (
+            r#""gen_ai.usage.input_tokens": 7, "gen_ai.usage.output_tokens": 2"#,
+            json!([null, 7, 2]),
         ),
         (
             r#""status": "pondering", "input": 7, "max_tokens": 9"#,

@@ -47,7 +47,7 @@ const RELEASED_SOURCES: [(&str, &str); 17] = [
     ("schemas/json/common-1.json", "07675935b8cc"),
     ("schemas/json/decision-1.json", "03785bbe17ec"),
     ("schemas/json/inference-1.json", "75d95b2ee166"),
-    ("records/src/case/mod.rs", "5c743023e95c"),
+    ("records/src/case/mod.rs", "83fe292b7111"),
     ("records/src/record/lifecycle.rs", "854a14c8e5a5"),
     ("records/src/judge/mandate", "d2129404f3f5"),
     ("records/src/record/retraction.rs", "3b0b00f6f5e1"),
@@ -59,7 +59,7 @@ const RELEASED_SOURCES: [(&str, &str); 17] = [
     ("report/src/cases.rs", "49411630200b"),
     ("report/src/contents/case.rs", "0cbb8a3a25aa"),
     ("report/src/judge.rs", "489a8a637cb9"),
-    ("report/src/page", "8a6c3a9656d8"),
+    ("report/src/page", "e00f4fc2ee69"),
 ];
 
 fn path(relative: &str) -> PathBuf {

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use candor_client::{Client, NewRecord};
+use candor_records::record::credentials;
 use candor_records::record::persons;
 use candor_records::record::privacy::{self, PrivacyPolicy, Storage};
 use candor_records::{MappedRecord, Mapping, Source};
@@ -95,6 +96,16 @@ pub fn dry_run(
     })
 }
 
+fn without_credential(field: &str, storage: Storage, value: Value) -> Value {
+    let is_credential = value
+        .as_str()
+        .is_some_and(|text| credentials::is_likely(field, text));
+    if is_credential && storage == Storage::Erasable {
+        return credentials::PLACEHOLDER.into();
+    }
+    value
+}
+
 impl Preview {
     /// Takes samples of a record's columns, and fails if the record is invalid.
     fn sample_and_validate(&mut self, mut record: MappedRecord) -> Result<(), String> {
@@ -112,7 +123,7 @@ impl Preview {
             if self.samples.len() < FIELDS_MAX || self.samples.contains_key(&destination) {
                 let samples = self.samples.entry(destination).or_default();
                 if samples.len() < SAMPLES_MAX {
-                    let sample = format_sample(&value);
+                    let sample = format_sample(&without_credential(&source.field, storage, value));
                     if !samples.contains(&sample) {
                         samples.push(sample);
                     }

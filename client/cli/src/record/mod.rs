@@ -76,7 +76,7 @@ pub(crate) struct AddArgs {
     /// Attach a file as content with a role, such as `--content prompt=prompt.txt`. Repeatable.
     #[arg(long, value_name = "ROLE=FILE", value_parser = parse_pair)]
     content: Vec<(String, String)>,
-    /// Store the record once, however often the command is repeated with this key.
+    /// Add nothing if an earlier run has stored the same record with this key.
     #[arg(long, value_name = "KEY")]
     idempotency_key: Option<String>,
     #[command(flatten)]

@@ -72,8 +72,10 @@ fn convert_call(call: &Map<String, Value>, store_content: bool) -> PendingRecord
     let response = text("response");
     let payload = Value::Object(call.clone()).to_string();
     let id = digest(&payload);
-    let error_type =
-        nested("error_information", "/error_class").filter(|_| status != Some(Status::Ok));
+    let error_type = match status {
+        Some(Status::Ok) => None,
+        _ => nested("error_information", "/error_class"),
+    };
 
     let mut record = non_null_fields(record_fields! {
         API_KEY_ID: metadata("user_api_key_hash"),

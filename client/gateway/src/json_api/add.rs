@@ -213,7 +213,11 @@ async fn add(call: ApiCall, request: AddRequest) -> Result<AddResponse, Problem>
             let added = records.iter().map(journaled).collect();
             for (position, record) in records.iter().enumerate() {
                 let mended = call.client.parse_record(record).mended_mistakes();
-                warnings.extend(mended.iter().map(|it| format!("records[{position}]: {it}")));
+                warnings.extend(
+                    mended
+                        .iter()
+                        .map(|notice| format!("records[{position}]: {notice}")),
+                );
             }
             write::to_journal(&call, records).await?;
             (AddStatus::Journaled, added)

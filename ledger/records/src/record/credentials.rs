@@ -13,7 +13,7 @@ use candor_ledger::internal::ContentsExt as _;
 use memchr::{memchr3, memmem};
 
 /// Takes the place of a credential.
-pub(crate) const PLACEHOLDER: &str = "[credential removed]";
+pub const PLACEHOLDER: &str = "[credential removed]";
 
 /// The warning that a record has got the placeholder.
 pub const REPLACED: &str = "a field or the input has a credential, which is replaced with a \
@@ -75,7 +75,7 @@ const NAMES: [&str; 17] = [
     "subscription_key",
 ];
 
-/// Those of members that may hold one if it is long enough, but also a prior authorization's number.
+/// Those of members that may hold one if it is long enough, but also other things.
 const VAGUE_NAMES: [&str; 7] = [
     "auth",
     "authorization",
@@ -85,6 +85,9 @@ const VAGUE_NAMES: [&str; 7] = [
     "jwt",
     "token",
 ];
+
+/// An insurer's approval of a treatment, which is an input of decisions.
+const INSURERS_NAMES: [&str; 3] = ["pre_authorization", "prior_auth", "prior_authorization"];
 
 const FLAGS: [&str; 8] = ["0", "1", "false", "n", "no", "true", "y", "yes"];
 
@@ -133,7 +136,7 @@ pub fn mask_in_data(bytes: &[u8]) -> Cow<'_, [u8]> {
 }
 
 /// Returns whether [`mask_in_data`] replaces a member with this name and value.
-pub(crate) fn is_likely(name: &str, value: &str) -> bool {
+pub fn is_likely(name: &str, value: &str) -> bool {
     in_member(name.as_bytes(), value.as_bytes()) >= Some(Certainty::Likely)
 }
 
@@ -185,7 +188,18 @@ pub fn in_member(name: &[u8], value: &[u8]) -> Option<Certainty> {
     if ends_in(&NAMES) || has_form_of_credential(value) {
         return Some(Certainty::Likely);
     }
-    (value.len() >= TOKEN_LEN_MIN && ends_in(&VAGUE_NAMES)).then_some(Certainty::Possible)
+
+    let is_possible = value.len() >= TOKEN_LEN_MIN
+        && ends_in(&VAGUE_NAMES)
+        && !ends_in(&INSURERS_NAMES)
+        && !is_phrase(value);
+    is_possible.then_some(Certainty::Possible)
+}
+
+/// Whether a value is plain words, as in `"credential": "Registered Nurse"`.
+fn is_phrase(value: &[u8]) -> bool {
+    let is_word = |word: &[u8]| word.iter().skip(1).all(u8::is_ascii_lowercase);
+    value.contains(&b' ') && value.split(|byte| *byte == b' ').all(is_word)
 }
 
 /// Whether a name ends in these words, in any of the usual spellings: `db_password`, `X-Api-Key`.
@@ -362,7 +376,9 @@ mod tests {
             String::from_utf8_lossy(&masked),
             body.replace("SECRET", PLACEHOLDER)
         );
-        assert!(are_in_from(&masked, Certainty::Possible));
+        assert!(!are_in_from(&masked, Certainty::Possible));
+        assert!(in_member(b"credential", b"Registered Nurse").is_none());
+        assert!(in_member(b"authorization", b"Basic dXNlcjpwYXNz") == Some(Certainty::Possible));
         assert!(!are_in(body.as_bytes()));
 
         assert!(are_in_from(

@@ -122,18 +122,63 @@ pub(crate) fn is_personal_name(name: &str) -> bool {
 }
 
 /// Whether a text contains an e-mail address, an IBAN, a US social security number or an
-/// international phone number. No id or label looks like one of these by chance.
+/// international phone number.
 pub fn is_personal_text(text: &str) -> bool {
-    let compact = || text.replace([' ', '-', '(', ')'], "");
-    let is_phone = text.starts_with('+') && {
-        let digits = compact().replace('+', "");
-        is_digits(&digits) && (8..=15).contains(&digits.len())
+    is_phone(text)
+        || is_iban(&compact(text))
+        || words(text).any(|word| is_email(word) || is_ssn(word) || is_iban(word))
+}
+
+/// Like [`is_personal_text`], for a decision ID, which may have a prefix or a counter.
+///
+/// A false match refuses a record here, and one in 97 IDs such as `LN2026000001234` has an IBAN's
+/// checksum. So an IBAN must also have its country's format.
+pub fn is_personal_id(id: &str) -> bool {
+    let is_account = |part: &str| {
+        (15..=34).contains(&part.len()) && part.to_ascii_uppercase().parse::<iban::Iban>().is_ok()
+    };
+    let is_personal_word = |word: &str| {
+        let ssn = word.trim_start_matches(|char: char| "ssnSSN-_".contains(char));
+        is_phone(word) || is_email(word) || is_email_with_suffix(word) || is_ssn(ssn)
     };
 
-    let mut words = text.split(|char: char| char.is_whitespace() || ",;:<>()=/".contains(char));
-    is_phone
-        || is_iban(&compact())
-        || words.any(|word| is_email(word) || is_ssn(word) || is_iban(word))
+    is_phone(id)
+        || is_account(&compact(id))
+        || id
+            .split(|char: char| !char.is_alphanumeric())
+            .any(is_account)
+        || words(id).any(is_personal_word)
+}
+
+fn compact(text: &str) -> String {
+    text.replace([' ', '-', '(', ')'], "")
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|char: char| char.is_whitespace() || ",;:<>()=/".contains(char))
+}
+
+fn is_phone(text: &str) -> bool {
+    text.starts_with('+') && {
+        let digits = compact(text).replace('+', "");
+        is_digits(&digits) && (8..=15).contains(&digits.len())
+    }
+}
+
+/// Matches `ann@example.org-17`. Only the usual domains count, because `model@v1.beta-3` is alike.
+fn is_email_with_suffix(word: &str) -> bool {
+    let Some((_, rest)) = word.split_once('@') else {
+        return false;
+    };
+
+    let is_name = |label: &str| label.ends_with(char::is_alphabetic);
+    let is_top_level = |label: &str| {
+        let label = label.split(['-', '_', '#', '|']).next().unwrap_or_default();
+        let is_country = label.len() == 2 && label.chars().all(char::is_alphabetic);
+        is_country || ["com", "edu", "gov", "net", "org"].contains(&label)
+    };
+    let mut pairs = rest.split('.').zip(rest.split('.').skip(1));
+    pairs.any(|(name, next)| is_name(name) && is_top_level(next))
 }
 
 /// Whether a value of a field that no schema describes is personal. This also matches card numbers
@@ -196,4 +241,30 @@ fn is_card(text: &str) -> bool {
         && matches!(digits.len(), 15 | 16)
         && digits.starts_with(['3', '4', '5', '6'])
         && digits.bytes().rev().enumerate().map(weigh).sum::<u32>() % 10 == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_is_personal_also_with_a_prefix_or_a_counter_but_not_by_its_checksum_alone() {
+        for id in [
+            "ann@example.org-17",
+            "ann@example.co.uk_2027",
+            "whatsapp:+14155552671",
+            "ssn-123-45-6789",
+            "loan-DE89370400440532013000",
+            "de89 3704 0044 0532 0130 00",
+        ] {
+            assert!(is_personal_id(id), "{id}");
+        }
+
+        let loans = (0..200).map(|number| format!("LN2026{number:09}"));
+        assert!(loans.clone().any(|id| is_personal_text(&id)));
+        let others = ["model@v1.beta-3", "model@v2.rc-1", "order-100-26-0001"];
+        for id in loans.chain(others.map(str::to_owned)) {
+            assert!(!is_personal_id(&id), "{id}");
+        }
+    }
 }

@@ -14,12 +14,12 @@ use crate::record::action::Marks;
 use crate::record::fields::{FieldType, snake_case};
 pub use crate::record::names::encode_name;
 use crate::record::names::{self, ACCOUNTABLE};
-pub use crate::record::personal::is_personal_text;
+pub use crate::record::personal::{is_personal_id, is_personal_text};
 use crate::record::personal::{is_personal_name, is_personal_value};
 use crate::record::schema::field;
 #[doc(inline)]
 pub use crate::record::view::ERASABLE_FIELDS_ROLE;
-use crate::record::{digests, turn};
+use crate::record::{credentials, digests, turn};
 
 mod added;
 
@@ -416,13 +416,16 @@ fn is_permanent_schema_value(field_type: &FieldType, value: &Value) -> bool {
     all_texts(value, &|text| fits(text) && !is_personal_text(text)) && !has_personal_member(value)
 }
 
-/// Inside a schema's field, `name` is that of a guardrail, tool or agent.
+/// A credential counts too. Inside a schema's field, `name` is that of a guardrail, tool or agent.
 fn has_personal_member(value: &Value) -> bool {
     match value {
         Value::Array(items) => items.iter().any(has_personal_member),
         Value::Object(members) => members.iter().any(|(name, value)| {
             (name != "name" && is_personal_name(name))
                 || is_personal_text(name)
+                || value
+                    .as_str()
+                    .is_some_and(|text| credentials::is_likely(name, text))
                 || has_personal_member(value)
         }),
         _ => false,

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use candor_ledger::escape::escaped;
 
-use crate::record::fields::{self, FieldType, NAMES, fold_name};
+use crate::record::fields::{self, FieldType, NAMES, fold_name, snake_case};
 use crate::record::personal::is_personal_name;
 use crate::record::persons;
 use crate::schemas::schema_of;
@@ -13,10 +13,36 @@ use crate::schemas::schema_of;
 pub const NO_ZONE: &str = "has no time zone and is read as UTC";
 
 /// Ordinary names that happen to be one letter from a schema's field.
-const ORDINARY: [&str; 24] = [
-    "approved", "content", "core", "cores", "disk", "host", "lost", "mode", "modal", "parentid",
-    "patentid", "persona", "persons", "pool", "post", "provided", "review", "reviews", "rule",
-    "scope", "steps", "stop", "store", "token",
+const ORDINARY: [&str; 29] = [
+    "approved",
+    "borrowedid",
+    "content",
+    "core",
+    "cores",
+    "disk",
+    "employerid",
+    "host",
+    "lost",
+    "mode",
+    "modal",
+    "parentid",
+    "patentid",
+    "persona",
+    "personaid",
+    "persons",
+    "pool",
+    "post",
+    "provided",
+    "review",
+    "reviews",
+    "rule",
+    "scope",
+    "steps",
+    "stop",
+    "store",
+    "token",
+    "usedid",
+    "useid",
 ];
 
 /// A warning of the intake. Unstable.
@@ -59,8 +85,16 @@ pub fn is_misspelt_person(kind: &str, schema: &str, name: &str) -> bool {
     PERSON_NAMES
         .iter()
         .any(|known| is_one_typo_apart(&folded, known))
+        && !ends_in_another_word(name)
         && schema == schema_of(kind)
         && intended_field(kind, name) == Some(persons::FIELD)
+}
+
+/// Whether a name has a word of its own in the place of `id`, as `student_aid` has.
+fn ends_in_another_word(name: &str) -> bool {
+    let snake = snake_case(name);
+    let last = snake.rsplit_once('_').map(|(_, word)| word);
+    last.is_some_and(|word| word.len() > "id".len())
 }
 
 /// Warns of each name that is one typo from a field that the record does not have. A
@@ -175,6 +209,11 @@ mod tests {
             assert_eq!(intended_field("decision", name), None, "{name}");
         }
         assert_eq!(intended_field("hold", "confidnce"), None);
+
+        let is_person = |name| is_misspelt_person("decision", "candor.decision/1", name);
+        assert!(is_person("custmerId") && is_person("patient_di"));
+        let others = ["employer_id", "persona_id", "student_aid", "candidate_idx"];
+        assert_eq!(others.map(is_person), [false; 4]);
     }
 
     #[test]

@@ -130,7 +130,11 @@ fn read_status(kind: &str, fields: &Map<String, Value>, columns: &Cells<'_>) -> 
     };
     signs.retain(|(_, status)| words.iter().any(|word| word == status.name()));
     let failure = signs.iter().find(|(_, status)| *status != Status::Ok);
-    let (column, status) = failure.or(signs.first().filter(|_| !has_status))?;
+    let (column, status) = if has_status {
+        failure?
+    } else {
+        failure.or(signs.first())?
+    };
     Some(Reading {
         field: name,
         column: (*column).to_owned(),
@@ -155,7 +159,11 @@ fn read_http_status(fields: &Map<String, Value>, columns: &Cells<'_>) -> Option<
 
 fn read_tokens(fields: &Map<String, Value>, columns: &Cells<'_>) -> Option<Reading> {
     let name = field::TOKENS.name();
-    if fields.contains_key(name) {
+    let mapped = match fields.get(name) {
+        Some(tokens) => tokens.as_object()?.clone(),
+        None => Map::new(),
+    };
+    if mapped.contains_key("input") && mapped.contains_key("output") {
         return None;
     }
 
@@ -167,14 +175,20 @@ fn read_tokens(fields: &Map<String, Value>, columns: &Cells<'_>) -> Option<Readi
             let usage = embedded_json(value).unwrap_or_else(|| (*value).clone());
             add_figures(column, "", &usage, &mut figures);
         } else if folded.contains("token") {
-            add_figures(column, column, value, &mut figures);
+            // Spans and flattened objects have a path, such as `gen_ai.usage.input_tokens`.
+            let prefixes = ["usage.", "token_count."].into_iter();
+            let mut names = prefixes.filter_map(|prefix| Some(column.split_once(prefix)?.1));
+            add_figures(column, names.next().unwrap_or(column), value, &mut figures);
         }
     }
 
     let counts = figures
         .iter()
         .map(|(_, name, count)| (name.as_str(), *count));
-    let mut tokens = TokenUsage::from_figures(counts);
+    let known = mapped
+        .iter()
+        .filter_map(|(name, count)| Some((name.as_str(), count.as_u64()?)));
+    let mut tokens = TokenUsage::from_figures(counts.chain(known));
     if tokens.input.is_none() && tokens.output.is_none() {
         return None;
     }
@@ -194,10 +208,12 @@ fn read_tokens(fields: &Map<String, Value>, columns: &Cells<'_>) -> Option<Readi
             .is_some()
     };
     let (column, ..) = figures.iter().find(counts_input).or(figures.first())?;
-    Some(Reading {
+    let mut all = tokens.to_json();
+    all.extend(mapped.clone());
+    (all != mapped).then(|| Reading {
         field: name,
         column: column.clone(),
-        value: tokens.to_json().into(),
+        value: all.into(),
     })
 }
 

@@ -159,7 +159,10 @@ impl MappedRecord {
                 continue;
             }
 
-            let source = self.sources.iter().find(|it| it.field == reading.column);
+            let source = self
+                .sources
+                .iter()
+                .find(|source| source.field == reading.column);
             let column = source.and_then(|source| source.column.clone());
             self.sources.retain(|source| source.field != field);
             // A status that is read says no more than `status` and `http_status` do now.

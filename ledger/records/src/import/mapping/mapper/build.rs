@@ -15,7 +15,7 @@ use crate::import::mapping::path::{as_text, embedded_json};
 use crate::import::mapping::record::{MappedRecord, Source};
 use crate::import::mapping::vocabulary::{Vocabulary, is_time_of_decision};
 use crate::record::fields::{self, FieldType, snake_case};
-use crate::record::personal::is_personal_text;
+use crate::record::personal::is_personal_id;
 use crate::record::persons;
 use crate::record::privacy::{Fields, Storage, intake_policy, unique_name};
 use crate::record::schema::Status;
@@ -216,7 +216,7 @@ fn decision_subject(mapper: &Mapper, assignment: &Assignment) -> Result<Subject,
         ));
     }
     // Nobody can correct a shipped line, so its writer stores it under the ID's pseudonym.
-    if mapper.vocabulary != Vocabulary::Logs && is_personal_text(&id) {
+    if mapper.vocabulary != Vocabulary::Logs && is_personal_id(&id) {
         return Err(invalid_value_message(
             assignment,
             "is personal data, and a decision id is permanent: pass `--map decision=COLUMN`",

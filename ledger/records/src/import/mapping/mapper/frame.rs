@@ -187,7 +187,10 @@ impl FrameMapper {
 
         let unread = assignments.iter().filter_map(|assignment| {
             let is_read = values.contains_key(&assignment.field) || !assignment.is_automatic;
-            Some((assignment.column.as_ref()?, &assignment.value)).filter(|_| !is_read)
+            if is_read {
+                return None;
+            }
+            Some((assignment.column.as_ref()?, &assignment.value))
         });
         let rest = columns.iter().map(|(name, value)| (name, value));
         let readings = call::read(&self.kind, &values, rest.chain(unread));

@@ -139,7 +139,7 @@ impl Mapper {
             let readings = call::read(row_kind, &Map::new(), cells);
             survey
                 .read_from_calls
-                .extend(readings.iter().map(|it| it.field));
+                .extend(readings.iter().map(|reading| reading.field));
         }
         survey.kinds.insert(known);
 
