@@ -4,15 +4,17 @@ Each way gets IDs and a person of its own. It sends a record, its person is eras
 """
 
 import json
+import os
 import tempfile
 import unittest
 import warnings
 from pathlib import Path
+from unittest import mock
 
 import candor
 import pandas
 from scripted import Scripted
-from test_crossing import ORDER, Ledger
+from test_crossing import ORDER, PROGRAM, Ledger
 
 SECRET = "sk-invented0123456789abcdefghijklmnopqrstuvwxyz"
 COMMON = {"model": "m", "occurred": "2026-05-04T10:00:00Z"}
@@ -29,6 +31,9 @@ class Ways(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.folder = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
+        # `candor.open` looks for the program there.
+        path = os.path.dirname(PROGRAM) + os.pathsep + os.environ["PATH"]
+        cls.enterClassContext(mock.patch.dict(os.environ, PATH=path))
         model = Scripted()
         cls.addClassCleanup(model.server_close)
         cls.addClassCleanup(model.shutdown)
