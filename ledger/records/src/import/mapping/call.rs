@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use super::convert::{convert_single, is_missing};
 use super::path::embedded_json;
 use crate::record::ending::http_status;
-use crate::record::fields::{self, FieldType, column_field, fold_name};
+use crate::record::fields::{self, FieldType, column_field, fold_name, snake_case};
 use crate::record::schema::{RecordKind, Status, field};
 use crate::record::usage::TokenUsage;
 
@@ -176,9 +176,10 @@ fn read_tokens(fields: &Map<String, Value>, columns: &Cells<'_>) -> Option<Readi
             add_figures(column, "", &usage, &mut figures);
         } else if folded.contains("token") {
             // Spans and flattened objects have a path, such as `gen_ai.usage.input_tokens`.
-            let prefixes = ["usage.", "token_count."].into_iter();
-            let mut names = prefixes.filter_map(|prefix| Some(column.split_once(prefix)?.1));
-            add_figures(column, names.next().unwrap_or(column), value, &mut figures);
+            let path = snake_case(column);
+            let prefixes = ["usage_metadata_", "usage_", "token_count_"].into_iter();
+            let mut names = prefixes.filter_map(|prefix| Some(path.split_once(prefix)?.1));
+            add_figures(column, names.next().unwrap_or(&path), value, &mut figures);
         }
     }
 
@@ -195,7 +196,10 @@ fn read_tokens(fields: &Map<String, Value>, columns: &Cells<'_>) -> Option<Readi
 
     // Anthropic's own input leaves out what its cache has read or written, and it states no total.
     let has = |wanted: &str| figures.iter().any(|(_, name, _)| name == wanted);
-    if has("input_tokens") && has("cache_read_input_tokens") && !has("total_tokens") {
+    let is_span = figures
+        .iter()
+        .any(|(column, ..)| column.starts_with("gen_ai"));
+    if has("input_tokens") && has("cache_read_input_tokens") && !has("total_tokens") && !is_span {
         let cached = [tokens.provider_cached, tokens.cache_written].into_iter();
         tokens.input = tokens
             .input
