@@ -22,6 +22,7 @@ from pathlib import Path
 
 from workloads.chat import Chat
 from workloads.hits import Hits
+from workloads.imports import measure_imports
 from workloads.processes import Figures, run
 from workloads.quarter import Quarter
 
@@ -72,6 +73,10 @@ class Bench:
         options = self.options
         return Quarter(self.programs, self.folder, options.base_port, options.records).figures()
 
+    def imports(self) -> Figures:
+        options = self.options
+        return measure_imports(self.programs, self.folder, options.base_port, options.rows)
+
     def hit(self) -> Figures:
         hits = Hits(self.programs, self.folder, self.options.base_port)
         return hits.figures(self.options.chat_seconds, self.options.litellm)
@@ -106,6 +111,7 @@ PARTS: dict[str, Callable[[Bench], Figures]] = {
     "hit": Bench.hit,
     "search": Bench.search,
     "quarter": Bench.quarter,
+    "import": Bench.imports,
     "etcd": Bench.etcd,
 }
 
@@ -154,13 +160,14 @@ def parse_arguments() -> argparse.Namespace:
     add("--seconds", type=int, default=3, help="the duration of each system's turn in a round")
     add("--chat-seconds", type=int, default=40, help="how long new chat calls or hits arrive")
     add("--calls", type=int, default=10_000, help="the chat calls that are searched")
+    add("--rows", type=int, default=100_000, help="the rows that are imported")
     add("--litellm", type=Path, metavar="PROGRAM", help="also measure LiteLLM's proxy")
     add("--only", choices=PARTS, action="append", help="measure only this part; repeatable")
     add("--base-port", type=int, default=28_400, help="the first port of the clusters")
 
     options = parser.parse_args()
     sizes = [options.clients, options.rounds, options.seconds, options.chat_seconds, options.calls]
-    if options.records < 1_000 or min(sizes) < 1:
+    if options.records < 1_000 or min(*sizes, options.rows) < 1:
         parser.error("--records must be at least 1000, and the other sizes at least 1")
     parts = set(options.only or PARTS)
     programs = ["candor"]
