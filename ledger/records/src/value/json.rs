@@ -27,14 +27,19 @@ pub const NUMBER_KEY: &str = "$serde_json::private::Number";
 /// # Errors
 /// Describes the syntax error, or names a duplicate key.
 pub fn parse(text: &str) -> Result<Value, String> {
-    match serde_json::from_str(&replace_tokens(text, lossless_token)) {
-        Ok(Unique(value)) => Ok(value),
-        // Quoting shifts columns, so report a syntax error at its position in the original.
-        Err(error) => Err(serde_json::from_str::<Unique>(text)
-            .err()
-            .unwrap_or(error)
-            .to_string()),
-    }
+    let error = match serde_json::from_str(&replace_tokens(text, lossless_token)) {
+        Ok(Unique(value)) => return Ok(value),
+        Err(error) => error,
+    };
+
+    // Quoting shifts columns, so report the error at its position in the original. Only `Value` reads
+    // past an unquoted fraction with every feature of `serde_json`, but it accepts duplicate keys.
+    let original = if error.is_data() {
+        serde_json::from_str::<Unique>(text).err()
+    } else {
+        serde_json::from_str::<Value>(text).err()
+    };
+    Err(original.unwrap_or(error).to_string())
 }
 
 /// Like [`parse`], but a number whose spelling `parse` changes, such as `3.10`, becomes that text.
