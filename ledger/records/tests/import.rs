@@ -766,6 +766,10 @@ fn a_log_of_calls_gives_its_failures_and_tokens_under_their_usual_names() {
             json!([null, 7, 2]),
         ),
         (
+            r#""gen_ai.usage.input_tokens": 7, "gen_ai.usage.output_tokens": 2"#,
+            json!([null, 7, 2]),
+        ),
+        (
             r#""gen_ai.usage.input_tokens": 7, "gen_ai.usage.cache_read.input_tokens": 2"#,
             json!([null, 7, null]),
         ),
