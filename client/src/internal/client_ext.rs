@@ -40,7 +40,6 @@ use crate::record::readers::Reader;
 use crate::record::repeats::Precedent;
 use crate::record::turn::LinkSecret;
 use crate::request::parsed::ParsedRecord;
-use crate::write::stored_form::StoredForm;
 use crate::{
     AnchorOptions, Attested, AuditTrail, Caller, CaseSet, ChangeOptions, Client, ComputeOptions,
     Error, Fields, Gap, HoldChange, IndexOptions, LocalLedger, NewRecord, RecordContent, Recorded,
@@ -199,8 +198,6 @@ pub trait ClientExt {
         revision: u64,
         value: Object,
     ) -> Result<Recorded, Error>;
-    fn stored_form(&self, record: &NewRecord) -> StoredForm;
-    fn update_stored_form(&self, record: &NewRecord, form: &mut StoredForm);
     async fn story_after(&self, earlier: AuditTrail) -> Result<Story, Error>;
     async fn read_transcript(
         &self,

@@ -63,8 +63,8 @@ pub struct RowSource<K> {
     pub position: Position,
     /// Whether this is the row's own record, and not its review or outcome.
     pub begins_row: bool,
-    /// The record as the ledger would store it.
-    pub form: StoredForm,
+    /// The record as the ledger would store it. A row that is there already never needs that.
+    pub form: Option<StoredForm>,
     /// Whether it has lost contents that were erased.
     pub is_redacted: bool,
     /// The reader's own part.
@@ -181,7 +181,6 @@ impl RowWriter {
 
         let mut dispositions = Vec::with_capacity(records.len());
         for (record, row) in records.iter().zip(&mut *rows) {
-            self.client.update_stored_form(record, &mut row.form);
             dispositions.push(self.decide(record, row, earlier, pass));
         }
 
@@ -193,8 +192,13 @@ impl RowWriter {
 
     /// Encrypts and validates the records that were selected.
     pub fn prepare<K>(&self, records: Vec<NewRecord>, rows: &[RowSource<K>]) -> PreparedRecords {
-        let forms = rows.iter().map(|row| row.form.clone());
-        self.client.prepare_stored(records.into_iter().zip(forms))
+        let with_form = |(record, row): (NewRecord, &RowSource<K>)| {
+            let form = row.form.clone();
+            let form = form.unwrap_or_else(|| self.client.stored_form(&record));
+            (record, form)
+        };
+        self.client
+            .prepare_stored(records.into_iter().zip(rows).map(with_form))
     }
 
     async fn place<K>(
@@ -215,7 +219,7 @@ impl RowWriter {
 
         for ((record, row), typed) in records.iter().zip(rows).zip(typed) {
             if record.subject != typed {
-                row.form = self.client.stored_form(record);
+                row.form = None;
             }
         }
         Ok(warnings)
@@ -254,7 +258,7 @@ impl RowWriter {
             return Disposition::Withheld;
         }
 
-        let form = &row.form;
+        let form = current_form(&self.client, record, &mut row.form);
         if !self.merges
             && let Some(conflict) = self.ledger.conflict_in_form(record, form, file)
         {
@@ -282,7 +286,7 @@ impl RowWriter {
         &mut self,
         record: &NewRecord,
         found: &NewRecord,
-        row: &RowSource<K>,
+        row: &mut RowSource<K>,
         file: ImportedFile,
         is_surveyed: bool,
     ) -> Option<Disposition> {
@@ -298,7 +302,8 @@ impl RowWriter {
                 Some(Disposition::Withheld)
             }
             Repetition::Returned if may_change => {
-                self.ledger.accept_in_form(record, &row.form, file);
+                let form = current_form(&self.client, record, &mut row.form);
+                self.ledger.accept_in_form(record, form, file);
                 Some(Disposition::Returned)
             }
             _ => Some(Disposition::Outdated),
@@ -324,25 +329,35 @@ impl RowWriter {
             new_rows.push(row);
         }
 
-        let redacted = new_records.iter_mut().map(|record| &mut **record);
-        let losses = self.ledger.redact_each(redacted.collect()).await?;
-        for ((record, row), has_lost) in new_records.into_iter().zip(new_rows).zip(losses) {
+        let losses = self.ledger.redact_each(new_records).await?;
+        for (row, has_lost) in new_rows.into_iter().zip(losses) {
             if has_lost {
                 row.is_redacted = true;
-                row.form = self.client.stored_form(record);
+                row.form = None;
             }
         }
         Ok(())
     }
 }
 
+/// Returns a record's form under the register as last fetched, and keeps it in `known`.
+fn current_form<'f>(
+    client: &Client,
+    record: &NewRecord,
+    known: &'f mut Option<StoredForm>,
+) -> &'f StoredForm {
+    let form = known.get_or_insert_with(|| client.stored_form(record));
+    client.update_stored_form(record, form);
+    form
+}
+
 impl<K> RowSource<K> {
     /// Describes a record that has lost nothing.
-    pub fn new(position: Position, begins_row: bool, form: StoredForm, kept: K) -> Self {
+    pub fn new(position: Position, begins_row: bool, kept: K) -> Self {
         Self {
             position,
             begins_row,
-            form,
+            form: None,
             is_redacted: false,
             kept,
         }

@@ -112,10 +112,12 @@ impl Client {
     }
 
     /// Computes the pseudonyms of a record's form again if the register has changed.
-    pub(crate) fn update_stored_form(&self, record: &NewRecord, form: &mut StoredForm) {
+    pub(super) fn update_stored_form(&self, record: &NewRecord, form: &mut StoredForm) {
         let state = self.inner.register.known();
-        form.fields = self.fields_under(record, form, &state);
-        form.register = RegisterVersion::of(&state);
+        if form.register != RegisterVersion::of(&state) {
+            form.fields = self.fields_under(record, form, &state);
+            form.register = RegisterVersion::of(&state);
+        }
     }
 
     /// Returns a form's permanent fields under this state of the register.

@@ -5,11 +5,11 @@ use std::mem;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use candor_client::internal::{ClientExt as _, Position};
-use candor_client::{Client, NewRecord};
+use candor_client::NewRecord;
+use candor_client::internal::Position;
+use candor_records::MappedRow;
 use candor_records::import::file::{PackedRow, Row};
 use candor_records::record::schema::{RecordKind, field};
-use candor_records::{MappedRecord, MappedRow};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -25,7 +25,7 @@ const MODEL_EVENTS_MAX: usize = 10_000;
 const MODEL_EVENT_BYTES_MAX: usize = 8 * BATCH_BYTES;
 
 /// The number of batches that the reader may be ahead.
-pub(crate) const QUEUED_BATCHES_MAX: usize = 2;
+pub(crate) const QUEUED_BATCHES_MAX: usize = 4;
 
 /// A pass over all batches, and the thread that makes it.
 pub(crate) type Batches = (mpsc::Receiver<Batch>, JoinHandle<anyhow::Result<()>>);
@@ -46,6 +46,8 @@ pub(crate) struct Batch {
 pub(crate) struct RowStats {
     pub(crate) rows: u64,
     pub(crate) skipped: u64,
+    /// The records that the preflight has found in the ledger, and that are left out of the batch.
+    pub(crate) existing: u64,
     pub(crate) rejected: Vec<(Position, String)>,
     pub(crate) notes: Vec<String>,
 }
@@ -58,6 +60,8 @@ pub(crate) struct Kept {
     pub(crate) row: Option<KeptRow>,
     /// Whether the preflight has looked in vain for the row as an earlier release read it.
     pub(crate) lacks_earlier_form: bool,
+    /// Whether the preflight has found the record in the ledger.
+    pub(crate) is_present: bool,
     /// Whether an attempt to add the record has an unknown outcome.
     pub(crate) may_have_been_added: bool,
 }
@@ -68,37 +72,38 @@ pub(crate) enum KeptRow {
     Packed(PackedRow),
 }
 
+/// The records of one row, or why it has none.
+struct RowRecords {
+    records: Result<Vec<NewRecord>, String>,
+    notes: Vec<String>,
+}
+
 /// Groups records into batches. Its methods return `Break` once the receiver is gone.
 struct Batcher<'s> {
-    client: &'s Client,
     sender: &'s mpsc::Sender<Batch>,
     batch: Batch,
     model_events: Batch,
 }
 
 /// Starts a pass over all files. The thread ends with the last batch, or when the receiver is dropped.
-pub(crate) fn start_reading(client: &Client, inputs: &Arc<[Input]>) -> Batches {
+pub(crate) fn start_reading(inputs: &Arc<[Input]>) -> Batches {
     let (sender, batches) = mpsc::channel(QUEUED_BATCHES_MAX);
-    let client = client.clone();
     let inputs = Arc::clone(inputs);
-    let reader = tokio::task::spawn_blocking(move || read_into_batches(&client, &inputs, &sender));
+    let reader = tokio::task::spawn_blocking(move || read_into_batches(&inputs, &sender));
     (batches, reader)
 }
 
 /// Blocks while the channel is full, so only a few batches are in memory.
-fn read_into_batches(
-    client: &Client,
-    inputs: &[Input],
-    sender: &mpsc::Sender<Batch>,
-) -> anyhow::Result<()> {
+fn read_into_batches(inputs: &[Input], sender: &mpsc::Sender<Batch>) -> anyhow::Result<()> {
     let mut batcher = Batcher {
-        client,
         sender,
         batch: Batch::default(),
         model_events: Batch::default(),
     };
     for (file, input) in inputs.iter().enumerate() {
-        input.for_each_row(|row, mapped| batcher.add_row(file, row, mapped))?;
+        input.for_each_row(RowRecords::new, |row, records| {
+            batcher.add_row(file, row, records)
+        })?;
     }
 
     // Nothing is left to stop if the receiver is gone.
@@ -108,12 +113,7 @@ fn read_into_batches(
 }
 
 impl Batcher<'_> {
-    fn add_row(
-        &mut self,
-        file: usize,
-        row: Row,
-        mapped: Result<MappedRow, String>,
-    ) -> ControlFlow<()> {
+    fn add_row(&mut self, file: usize, row: Row, records: RowRecords) -> ControlFlow<()> {
         let position = Position {
             file,
             line: row.line,
@@ -121,9 +121,8 @@ impl Batcher<'_> {
 
         // Only the first record gets the row: the others are its review and its outcome.
         let mut row = Some(KeptRow::Parsed(row));
-        for record in self.batch.stats.count(position, mapped) {
-            let form = self.client.stored_form(&record);
-            let source = RowSource::new(position, row.is_some(), form, Kept::new(row.take()));
+        for record in self.batch.stats.count(position, records) {
+            let source = RowSource::new(position, row.is_some(), Kept::new(row.take()));
             if record.kind == RecordKind::Model {
                 self.model_events.push(record, source);
             } else {
@@ -179,6 +178,7 @@ impl Kept {
         Self {
             row,
             lacks_earlier_form: false,
+            is_present: false,
             may_have_been_added: false,
         }
     }
@@ -191,20 +191,28 @@ impl Kept {
     }
 }
 
+impl RowRecords {
+    fn new(mapped: Result<MappedRow, String>) -> Self {
+        let mut notes = Vec::new();
+        let records = mapped.and_then(|mapped| {
+            notes = mapped.notes;
+            let records: Result<_, _> = mapped.records.iter().map(NewRecord::imported).collect();
+            records.map_err(|error| error.to_string())
+        });
+        Self { records, notes }
+    }
+}
+
 impl RowStats {
     /// Counts a row, and returns its records.
-    fn count(&mut self, position: Position, mapped: Result<MappedRow, String>) -> Vec<NewRecord> {
+    fn count(&mut self, position: Position, row: RowRecords) -> Vec<NewRecord> {
         self.rows += 1;
-        let records = mapped.and_then(|mapped| {
-            if mapped.records.is_empty() {
-                self.skipped += 1;
+        self.notes.extend(row.notes);
+        match row.records {
+            Ok(records) => {
+                self.skipped += u64::from(records.is_empty());
+                records
             }
-            self.notes.extend(mapped.notes);
-            new_records(&mapped.records)
-        });
-
-        match records {
-            Ok(records) => records,
             Err(error) => {
                 self.rejected.push((position, error));
                 Vec::new()
@@ -237,11 +245,4 @@ fn row_bytes(record: &NewRecord, source: &RowSource) -> usize {
         None => 0,
     };
     contents.sum::<usize>() + row
-}
-
-fn new_records(records: &[MappedRecord]) -> Result<Vec<NewRecord>, String> {
-    records
-        .iter()
-        .map(|record| NewRecord::imported(record).map_err(|error| error.to_string()))
-        .collect()
 }

@@ -3,16 +3,27 @@
 use std::fs::File;
 use std::io;
 use std::ops::ControlFlow;
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
+use std::thread;
 
 use anyhow::{Context as _, anyhow, bail};
 use candor_ledger::escape::escaped;
 use candor_records::import::file::{Container, FILE_BYTES_MAX, Layout, Row, RowReader};
 use candor_records::{MappedRow, Mapper, Mapping};
+use serde_json::Value;
 
 /// The rows that are listed with their problem. Any more are only counted, to bound memory.
 pub(crate) const LISTED_MAX: usize = 10_000;
+
+/// Rows are mapped in chunks, which end at whichever of these they reach first.
+const CHUNK_ROWS: usize = 1_024;
+const CHUNK_BYTES: usize = 4 << 20;
+
+/// Fewer rows are not worth a thread.
+const SHARE_MIN: usize = 64;
 
 /// A file whose structure is valid, and whose column formats are known.
 pub struct Input {
@@ -85,10 +96,12 @@ impl Input {
         })
     }
 
-    /// Makes the second pass. `visit` gets each row with its records, or with why it has none.
-    pub(crate) fn for_each_row(
+    /// Makes the second pass. `convert` gets each row's records, or why it has none, on any core.
+    /// `visit` gets the results in the file's order.
+    pub(crate) fn for_each_row<T: Send>(
         &self,
-        mut visit: impl FnMut(Row, Result<MappedRow, String>) -> ControlFlow<()>,
+        convert: impl Fn(Result<MappedRow, String>) -> T + Sync,
+        mut visit: impl FnMut(Row, T) -> ControlFlow<()>,
     ) -> anyhow::Result<()> {
         let context = || format!("cannot import `{}`", self.name);
         let reopened;
@@ -99,14 +112,65 @@ impl Input {
             &reopened
         };
 
+        let convert = |(row, number): &(Row, u64)| convert(row.map(&self.mapper, *number));
+        let mut flush = |chunk: &mut Vec<(Row, u64)>| {
+            let results = map_on_all_cores(chunk, convert);
+            let mut rows = chunk.drain(..).zip(results);
+            rows.try_for_each(|((row, _), result)| visit(row, result))
+        };
+
+        let mut chunk = Vec::new();
+        let mut bytes = 0;
         let mut number = 0;
         let read = reader.read(&self.mapper, &mut |row, _| {
             number += 1;
-            let mapped = row.map(&self.mapper, number);
-            visit(row, mapped)
+            bytes += text_len(&row);
+            chunk.push((row, number));
+            if chunk.len() < CHUNK_ROWS && bytes < CHUNK_BYTES {
+                return ControlFlow::Continue(());
+            }
+            bytes = 0;
+            flush(&mut chunk)
         });
-        read.with_context(context)
+        read.with_context(context)?;
+
+        // Nothing is left to stop.
+        let _ = flush(&mut chunk);
+        Ok(())
     }
+}
+
+/// Estimates a row's size.
+fn text_len(row: &Row) -> usize {
+    let cell_len = |(_, value): &(String, Value)| match value {
+        Value::String(text) => text.len(),
+        Value::Array(_) | Value::Object(_) => value.to_string().len(),
+        _ => 0,
+    };
+    match &row.json {
+        Some(text) => text.len(),
+        None => row.columns.iter().flatten().map(cell_len).sum(),
+    }
+}
+
+fn map_on_all_cores<R: Sync, T: Send>(items: &[R], map: impl Fn(&R) -> T + Sync) -> Vec<T> {
+    static CORES: LazyLock<usize> =
+        LazyLock::new(|| thread::available_parallelism().map_or(1, usize::from));
+    let share = items.len().div_ceil(*CORES).max(SHARE_MIN);
+    let map_share = |share: &[R]| share.iter().map(&map).collect::<Vec<_>>();
+
+    thread::scope(|scope| {
+        let mut shares = items.chunks(share);
+        let own = shares.next().unwrap_or_default();
+        let start = |share| scope.spawn(move || map_share(share));
+        let others: Vec<_> = shares.map(start).collect();
+
+        let mut results = map_share(own);
+        for other in others {
+            results.extend(other.join().unwrap_or_else(|panic| resume_unwind(panic)));
+        }
+        results
+    })
 }
 
 /// Returns a reader, and whether it reads a temporary copy.

@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod batch;
+mod changed_cases;
 mod choices;
 mod expired;
 mod input;

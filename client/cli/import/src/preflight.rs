@@ -10,6 +10,7 @@ use candor_ledger::escape::escaped;
 use candor_records::Ambiguity;
 use candor_services::human::Count;
 
+use crate::changed_cases::ChangedCases;
 use crate::choices::{Choices, describe_conflict};
 use crate::expired::ExpiredMonths;
 use crate::input::Input;
@@ -37,7 +38,7 @@ struct Conflict {
     is_with_ledger: bool,
 }
 
-/// Adds to the summary what the user must settle, and returns the writer for the upload.
+/// Adds to the summary what the user must settle, and returns what the upload goes on with.
 pub(crate) async fn run(
     client: &Client,
     inputs: &Arc<[Input]>,
@@ -46,7 +47,7 @@ pub(crate) async fn run(
     retries: &mut Retries,
     summary: &mut Summary,
     reporter: &dyn Reporter,
-) -> anyhow::Result<RowWriter> {
+) -> anyhow::Result<(RowWriter, ChangedCases)> {
     let expired = if choices.allow_expired {
         ExpiredMonths::default()
     } else {
@@ -58,10 +59,11 @@ pub(crate) async fn run(
         }
     };
 
-    let (mut batches, reader) = batch::start_reading(client, inputs);
+    let (mut batches, reader) = batch::start_reading(inputs);
     let progress = reporter.start_progress("rows checked", summary.rows);
     let mut files = BTreeMap::<usize, FileStatus>::new();
     let mut writer = RowWriter::new(client, choices.on_change, choices.merge);
+    let mut changed = ChangedCases::default();
     let legacy = LegacyForms {
         inputs,
         trusts_preflight: false,
@@ -84,8 +86,13 @@ pub(crate) async fn run(
         retries.record_progress();
         summary.add_notes(warnings);
 
-        let rows = batch.records.iter().zip(&batch.sources);
+        let rows = batch.records.iter().zip(&mut batch.sources);
         for (disposition, (record, source)) in dispositions.into_iter().zip(rows) {
+            source.kept.is_present = matches!(disposition, Disposition::Present(_));
+            if !source.kept.is_present {
+                changed.insert(&record.subject);
+            }
+
             let status = files.entry(source.position.file).or_default();
             if status.first_expired.is_none()
                 && matches!(disposition, Disposition::Add)
@@ -117,7 +124,7 @@ pub(crate) async fn run(
     }
 
     writer.rewind();
-    Ok(writer)
+    Ok((writer, changed))
 }
 
 impl FileStatus {

@@ -8,14 +8,15 @@ use std::io::{self, Read as _, Seek as _, Write as _};
 
 use anyhow::Context as _;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use candor_client::internal::{ClientExt as _, NewRecordExt as _, Position, StoredForm};
-use candor_client::{Client, NewRecord};
+use candor_client::NewRecord;
+use candor_client::internal::{NewRecordExt as _, Position, StoredForm};
 use candor_ledger::codec::{Malformed, Reader, Writer};
 use candor_records::import::file::PackedRow;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::batch::{Batch, Batches, Kept, KeptRow, QUEUED_BATCHES_MAX, RowSource};
+use crate::changed_cases::ChangedCases;
 
 /// An encrypted sequence of frames. The file has no name, so it disappears with this process.
 pub(crate) struct Spool {
@@ -109,14 +110,13 @@ impl Spool {
         Ok(frame)
     }
 
-    /// Starts a pass over the batches. The thread ends with the last one, or when the receiver is
-    /// dropped.
-    pub(crate) fn start_reading(self, client: &Client) -> Batches {
+    /// Starts a pass over the batches, without the records that need no second lookup. The thread
+    /// ends with the last batch, or when the receiver is dropped.
+    pub(crate) fn start_reading(self, changed: ChangedCases) -> Batches {
         let (sender, batches) = mpsc::channel(QUEUED_BATCHES_MAX);
-        let client = client.clone();
         let read = move || -> anyhow::Result<()> {
             for frame in self.into_frames()? {
-                let batch = decode(&frame?, &client)?;
+                let batch = decode(&frame?, &changed)?;
                 if sender.blocking_send(batch).is_err() {
                     break;
                 }
@@ -157,19 +157,22 @@ fn encode(batch: &Batch) -> Vec<u8> {
     for (record, source) in batch.records.iter().zip(&batch.sources) {
         record
             .write(&mut writer)
-            .bytes(&source.form.to_bytes())
+            .option(source.form.as_ref(), |writer, form| {
+                writer.bytes(&form.to_bytes())
+            })
             .count(source.position.file)
             .u64(source.position.line)
             .option(source.kept.row.as_ref(), |writer, row| match row {
                 KeptRow::Parsed(row) => writer.bytes(&PackedRow::new(row).0),
                 KeptRow::Packed(row) => writer.bytes(&row.0),
             })
-            .flag(source.kept.lacks_earlier_form);
+            .flag(source.kept.lacks_earlier_form)
+            .flag(source.kept.is_present);
     }
     writer.finish()
 }
 
-fn decode(frame: &[u8], client: &Client) -> Result<Batch, Malformed> {
+fn decode(frame: &[u8], changed: &ChangedCases) -> Result<Batch, Malformed> {
     let mut reader = Reader::new("batch", frame);
     let mut batch = Batch::numbered(reader.u64()?);
     batch.stats.rows = reader.u64()?;
@@ -178,15 +181,20 @@ fn decode(frame: &[u8], client: &Client) -> Result<Batch, Malformed> {
 
     for _ in 0..reader.u32()? {
         let record = NewRecord::read(&mut reader)?;
-        let mut form =
-            StoredForm::from_bytes(reader.bytes()?).unwrap_or_else(|| client.stored_form(&record));
-        client.update_stored_form(&record, &mut form);
-
+        let form = reader.option(Reader::bytes)?;
         let position = read_position(&mut reader)?;
         let row = reader.option(Reader::bytes)?;
+        let lacks_earlier_form = reader.flag()?;
+        let is_present = reader.flag()?;
+        if is_present && !changed.may_have(&record.subject) {
+            batch.stats.existing += 1;
+            continue;
+        }
+
         let row = row.map(|bytes| KeptRow::Packed(PackedRow(bytes.to_vec())));
-        let mut source = RowSource::new(position, row.is_some(), form, Kept::new(row));
-        source.kept.lacks_earlier_form = reader.flag()?;
+        let mut source = RowSource::new(position, row.is_some(), Kept::new(row));
+        source.form = form.and_then(StoredForm::from_bytes);
+        source.kept.lacks_earlier_form = lacks_earlier_form;
         batch.push(record, source);
     }
     reader.finish()?;

@@ -111,19 +111,20 @@ pub async fn upload(
         return outcome.map(|_| summary);
     }
 
+    let (writer, changed) = outcome?;
     let (unread, reader) = match spool.finish().await {
-        Ok(spool) => spool.start_reading(client),
+        Ok(spool) => spool.start_reading(changed),
         Err(error) => {
             let notice = "reading the files again, since no temporary file can hold their rows";
             reporter.notice(&format!("{notice}: {error}"));
-            batch::start_reading(client, &inputs)
+            batch::start_reading(&inputs)
         }
     };
     let upload = Upload {
         client,
         inputs,
         lock,
-        writer: outcome?,
+        writer,
         preflight_lease: Some(lease_version),
         unread,
         postponed: BTreeMap::new(),
@@ -242,6 +243,7 @@ impl Upload<'_> {
         self.progress.advance(stats.rows);
         self.summary.add_notes(stats.notes);
         self.summary.skipped += stats.skipped;
+        self.summary.existing += stats.existing;
         for (position, error) in stats.rejected {
             self.summary.reject(position, error);
         }

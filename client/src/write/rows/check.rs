@@ -476,16 +476,13 @@ impl ImportCheck {
         let position = case.records().len();
         seen.position = position;
 
+        // Most cases are one decision, which nothing can have replaced.
         let (subject, _) = &group;
-        seen.series = series_id(subject, &seen.kind, &seen.fields);
-        if !seen.is_retracted
-            && let Some(id) = seen.series
-        {
-            let series = self.series.entry(id).or_insert(Series {
-                first: position,
-                latest: position,
-            });
-            series.latest = position;
+        if let Some(first) = case.lone_record() {
+            join_series(&mut self.series, subject, first);
+        }
+        if position > 0 || seen.kind != RecordKind::Decision {
+            join_series(&mut self.series, subject, &mut seen);
         }
 
         if let Some(id) = field::SOURCE_ID.read(&seen.fields) {
@@ -579,6 +576,20 @@ impl SeenRecord {
 
     fn has_person(&self) -> bool {
         self.persons().next().is_some()
+    }
+}
+
+/// Makes a record the latest of its series.
+fn join_series(all: &mut HashMap<SeriesId, Series>, subject: &Subject, seen: &mut SeenRecord) {
+    seen.series = series_id(subject, &seen.kind, &seen.fields);
+    if !seen.is_retracted
+        && let Some(id) = seen.series
+    {
+        let series = all.entry(id).or_insert(Series {
+            first: seen.position,
+            latest: seen.position,
+        });
+        series.latest = seen.position;
     }
 }
 

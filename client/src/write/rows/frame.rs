@@ -54,11 +54,7 @@ pub async fn add_frame(
     let mut frame = AddedFrame::default();
 
     let to_row = |(record, line): (NewRecord, u64)| {
-        let form = client.stored_form(&record);
-        (
-            record,
-            RowSource::new(Position { file: 0, line }, true, form, ()),
-        )
+        (record, RowSource::new(Position { file: 0, line }, true, ()))
     };
     let mut undecided: Vec<_> = records.into_iter().zip(0..).map(to_row).collect();
     let mut accepted = Vec::new();

@@ -58,6 +58,13 @@ impl Case {
         &self.records
     }
 
+    pub(super) fn lone_record(&mut self) -> Option<&mut SeenRecord> {
+        match self.records.as_mut_slice() {
+            [only] => Some(only),
+            _ => None,
+        }
+    }
+
     /// Returns the oldest entry among the records.
     pub(super) fn first_entry(&self) -> Option<Seq> {
         self.records.first()?.seq
