@@ -762,6 +762,14 @@ fn a_log_of_calls_gives_its_failures_and_tokens_under_their_usual_names() {
             json!([null, 97, null]),
         ),
         (
+            r#""input_tokens": 7, "output_tokens": 2, "cache_read_input_tokens": 90"#,
+            json!([null, 97, 2]),
+        ),
+        (
+            r#""prompt_tokens": 97, "completion_tokens": 2, "cache_read_input_tokens": 90"#,
+            json!([null, 97, 2]),
+        ),
+        (
             r#""prompt_tokens": 7, "usage": {"completion_tokens": 2}"#,
             json!([null, 7, 2]),
         ),

@@ -159,11 +159,13 @@ fn read_http_status(fields: &Map<String, Value>, columns: &Cells<'_>) -> Option<
 
 fn read_tokens(fields: &Map<String, Value>, columns: &Cells<'_>) -> Option<Reading> {
     let name = field::TOKENS.name();
-    let mapped = match fields.get(name) {
+    let mut mapped = match fields.get(name) {
         Some(tokens) => tokens.as_object()?.clone(),
         None => Map::new(),
     };
-    if mapped.contains_key("input") && mapped.contains_key("output") {
+    let counts_cached = |(column, _): &(&str, _)| fold_name(column).contains("cache");
+    let is_complete = mapped.contains_key("input") && mapped.contains_key("output");
+    if is_complete && !columns.iter().any(counts_cached) {
         return None;
     }
 
@@ -199,11 +201,16 @@ fn read_tokens(fields: &Map<String, Value>, columns: &Cells<'_>) -> Option<Readi
     let is_span = figures
         .iter()
         .any(|(column, ..)| column.starts_with("gen_ai"));
-    if has("input_tokens") && has("cache_read_input_tokens") && !has("total_tokens") && !is_span {
-        let cached = [tokens.provider_cached, tokens.cache_written].into_iter();
-        tokens.input = tokens
-            .input
-            .map(|input| input + cached.flatten().sum::<u64>());
+    let cached = [tokens.provider_cached, tokens.cache_written];
+    let cached: u64 = cached.into_iter().flatten().sum();
+    let is_anthropics = has("input_tokens") && !has("total_tokens") && !is_span;
+    // A column that a field has taken no longer shows its name, but cannot include more than it counts.
+    let leaves_out_cached = is_anthropics || tokens.input.is_some_and(|input| input < cached);
+    if has("cache_read_input_tokens") && leaves_out_cached {
+        tokens.input = tokens.input.map(|input| input + cached);
+        if !is_anthropics {
+            mapped.remove("input");
+        }
     }
 
     let counts_input = |(_, name, _): &&(String, String, u64)| {
