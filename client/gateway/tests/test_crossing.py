@@ -167,7 +167,6 @@ class Customer:
     """Those in reviews that stayed outside the chat, which not every verb reaches."""
     other_ids: list = field(default_factory=list)
     """The IDs of single calls and turns, as a program sees them."""
-    stray_ids: set = field(default_factory=set)
     notes: list = field(default_factory=list)
     """The words of the reviews and outcomes that must be in the case of the model's use, once."""
     is_stopped: bool = False
@@ -211,9 +210,9 @@ class Customer:
 
     def any_id(self):
         """Returns an ID under which a record must join the case."""
-        ids = [each for each in [self.id, *self.other_ids] if each not in self.stray_ids]
+        ids = [self.id, *self.other_ids]
         chosen = self.chance.choice(ids)
-        self.story.append(f"under ID {[self.id, *self.other_ids].index(chosen)}")
+        self.story.append(f"under ID {ids.index(chosen)}")
         return chosen
 
     def add(self, kind, fields):
@@ -353,7 +352,6 @@ class Customer:
         fields = ["--field=reviewer=u-6", "--field=action=confirm", "--content=note=note.txt"]
         config = ["--config", str(self.ledger.blind_config)]
         self.ledger.run("record", "add", subject, "--kind=review", *fields, *config)
-        self.stray_ids.add(subject)
 
     def event_sign_in(self):
         self.is_named = True
@@ -366,8 +364,7 @@ class Customer:
 
     def event_retraction(self):
         fields = {"reviewer": "u-5", "action": "confirm"}
-        # An ID that has a stray has entries, so the next review stays with that one.
-        why = self.say(self.stray_words if self.id in self.stray_ids else None)
+        why = self.say()
         added = self.ledger.client.add(self.id, fields, kind="review", contents={"why": why})
         if self.chance.random() < 0.5:
             self.ledger.client.retract(entries=added.seq, **ORDER)

@@ -348,11 +348,8 @@ impl CaseSet {
             }
         }
 
-        // A review under the ID of a call must not hide that call.
-        let has_remark = own.iter().any(|record| is_remark(&record.body.kind));
-        let has_own_use = own.iter().copied().any(has_matter);
-        let is_only_about_a_call = own.is_empty() || (has_remark && !has_own_use);
-        if !linked.is_empty() || !is_only_about_a_call {
+        // A review or a rating under the ID of a call must not hide that call.
+        if !linked.is_empty() || own.iter().copied().any(has_matter) {
             return linked;
         }
 

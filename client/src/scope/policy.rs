@@ -100,7 +100,7 @@ links! {
     /// The case of one call that has the ID. It is the completion's `id`, or a unique `x-request-id`.
     Call                  [F    I    F    F    F    I    F    L    L    F    F    I    I    I]
     /// The same, if a stray has the ID too. A review stayed under `chatcmpl-9f2c`.
-    ReviewedCall          [I    I    F    F    F    I    F    R    R    F    F    I    I    I]
+    ReviewedCall          [F    I    F    F    F    I    F    R    R    F    F    I    I    I]
     /// The reviews and outcomes that were added under the ID, and joined a chat. You added a review
     /// under `chatcmpl-9f2c`.
     Joined                [I    F    F    F    F    F    F    I    I    I    I    I    I    I]

@@ -13,6 +13,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::{name_problem, search_names};
 use candor_macros::compiled_once;
+use candor_records::record::action::Observer;
 use candor_records::record::names;
 use candor_records::record::schema::{RecordKind, field};
 use candor_records::record::view::Record;
@@ -22,16 +23,19 @@ use crate::client::Client;
 use crate::error::{Error, Fault, list_cases};
 use crate::record::person::stated_persons;
 use crate::record::search::{NextPage, by_decision, by_trace};
-use crate::request::record::NewRecord;
+use crate::request::record::{NewRecord, Search};
+use crate::response::recorded::Recorded;
 use crate::scope::id::CaseSet;
 use crate::scope::links::calls::{is_remark, names_of};
-use crate::scope::policy::{Link, Verb};
+use crate::scope::policy::Verb;
 
 /// The longest wait for the calls that gateways have answered, and not yet recorded.
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The size of the first page of the records that were added under one ID.
 const JOINED_PAGE_SIZE: u32 = 64;
+
+const USES: [RecordKind; 2] = [RecordKind::Decision, RecordKind::Inference];
 
 /// A case that a record could join, with the pseudonyms that its calls have.
 type Chats = BTreeMap<String, BTreeSet<String>>;
@@ -79,24 +83,29 @@ async fn try_to_join(
         .iter()
         .filter_map(|record| typed_id(record))
         .collect();
-    for record in records.iter().filter(|record| makes_a_case(&record.kind)) {
+    for record in records.iter().filter(|record| makes_a_case(record)) {
         if let Subject::Decision(id) = &record.subject {
             ids.remove(&*names::display(&names::name(id)));
         }
     }
-    let chats = find_chats(
-        client,
-        without_entries(client, ids).await?,
-        records,
-        placing,
-    )
-    .await?;
+    let chats = find_chats(client, without_uses(client, ids).await?, records, placing).await?;
+
+    let mut strays = BTreeMap::new();
+    if placing.may_repeat {
+        strays = find_strays(client, &chats).await?;
+    }
 
     let mut warnings = BTreeSet::new();
     for record in records {
         let Some((id, chats)) = typed_id(record).and_then(|id| chats.get_key_value(&id)) else {
             continue;
         };
+
+        // An earlier attempt may have stayed under the ID.
+        let mut earlier = strays.get(id).into_iter().flatten();
+        if earlier.any(|stray| client.is_duplicate_of(record, &stray.entry)) {
+            continue;
+        }
 
         match chats.iter().collect::<Vec<_>>().as_slice() {
             [] => {}
@@ -144,9 +153,9 @@ fn typed_id(record: &NewRecord) -> Option<String> {
         .then(|| names::display(&stored).into_owned())
 }
 
-/// Anyone can set a hold under the ID of a session. That makes no case.
-fn makes_a_case(kind: &str) -> bool {
-    !is_remark(kind) && kind != RecordKind::Hold
+/// A rating, a hold or an earlier stray under the ID of a session makes no case of its own.
+fn makes_a_case(record: &NewRecord) -> bool {
+    USES.iter().any(|kind| record.kind == *kind) || Observer::from_fields(&record.record).is_some()
 }
 
 fn move_to(record: &mut NewRecord, case: Subject, key: &str) {
@@ -156,22 +165,36 @@ fn move_to(record: &mut NewRecord, case: Subject, key: &str) {
         .insert(field::CANDOR_TYPED_ID.name().to_owned(), key.into());
 }
 
-/// Leaves out most of the IDs that have records, with one short search for each.
-async fn without_entries(
+/// Leaves out the IDs that have a decision or a model call, with short searches.
+async fn without_uses(
     client: &Client,
     mut ids: BTreeSet<String>,
 ) -> Result<BTreeSet<String>, Error> {
-    let searches = ids.iter().map(|id| by_decision(names::name(id))).collect();
-    let mut newest = client.find_newest(searches, 1).await?.into_iter();
-    ids.retain(|_| {
-        let found = newest.next().unwrap_or_default();
-        let mut records = found.iter().filter_map(|item| Record::of(&item.entry));
-        records.all(|record| record.is_a(RecordKind::Hold))
-    });
+    for kind in USES {
+        let search = |id: &String| Search {
+            kind: Some(kind.to_string()),
+            ..by_decision(names::name(id))
+        };
+        let searches = ids.iter().map(search).collect();
+        let mut newest = client.find_newest(searches, 1).await?.into_iter();
+        ids.retain(|_| newest.next().unwrap_or_default().is_empty());
+    }
     Ok(ids)
 }
 
-/// Returns the chats of each ID that has no records, in the ledger and among the `pending` records.
+/// Returns the records under each ID that leads to a chat.
+async fn find_strays<'c>(
+    client: &Client,
+    chats: &'c BTreeMap<String, Chats>,
+) -> Result<BTreeMap<&'c String, Vec<Recorded>>, Error> {
+    let linked = chats.iter().filter(|(_, chats)| !chats.is_empty());
+    let ids: Vec<_> = linked.map(|(id, _)| id).collect();
+    let searches: Vec<_> = ids.iter().map(|id| by_decision((*id).clone())).collect();
+    let found = client.find_each(&searches).await?;
+    Ok(ids.into_iter().zip(found).collect())
+}
+
+/// Returns the chats of each ID that is no case of its own, in the ledger and among the `pending` records.
 async fn find_chats(
     client: &Client,
     ids: BTreeSet<String>,
@@ -199,7 +222,7 @@ async fn find_chats(
     let sets = CaseSet::resolve_all(client, ids).await?;
 
     let mut pending_cases = BTreeMap::<_, BTreeSet<_>>::new();
-    for call in pending.iter().filter(|record| makes_a_case(&record.kind)) {
+    for call in pending.iter().filter(|record| makes_a_case(record)) {
         if let Subject::Decision(case) = &call.subject {
             for name in names_of(&call.record) {
                 pending_cases
@@ -212,7 +235,7 @@ async fn find_chats(
 
     let mut by_id = BTreeMap::new();
     for (id, set) in sets {
-        if set.with_route(Link::Own).next().is_some() {
+        if !set.is_stray() {
             continue;
         }
 
