@@ -12,13 +12,13 @@ FROM ( -- the smaller side first: the join holds it in memory
     percentile_cont(0.5) WITHIN GROUP (ORDER BY latency_ms) AS median_latency_ms,
     percentile_cont(0.75) WITHIN GROUP (ORDER BY latency_ms) AS high_latency_ms
   FROM entries
-  WHERE kind IN ('decision', 'inference') AND NOT retracted(seq) AND NOT is_trial(environment)
+  WHERE kind IN ('decision', 'inference') AND NOT retracted(seq) AND NOT is_left_out(environment)
     AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
   GROUP BY 1, 2, 3, 4
 ) AS usual
 JOIN entries AS e ON e.kind = usual.kind AND COALESCE(e.model, '') = usual.model
   AND COALESCE(e.model_version, '') = usual.model_version AND COALESCE(e.served_from, 'fresh') = usual.served_from
-WHERE e.kind IN ('decision', 'inference') AND NOT retracted(e.seq) AND NOT is_trial(e.environment)
+WHERE e.kind IN ('decision', 'inference') AND NOT retracted(e.seq) AND NOT is_left_out(e.environment)
   AND LEAST(e.occurred, e.time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
   AND (e.confidence < 0.6 OR e.latency_ms > 10000 OR e.status <> 'ok'
     -- Beyond the quartile by six times its distance from the median, and by enough to matter.

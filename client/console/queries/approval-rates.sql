@@ -5,7 +5,7 @@ SELECT model, model_version, category, prediction, decisions, ROUND(decisions * 
 FROM (
   SELECT model, model_version, category, MIN(prediction) AS prediction, COUNT(*) AS decisions,
     SUM(COUNT(*)) OVER (PARTITION BY model, model_version, category) AS of_all
-  FROM decisions WHERE NOT is_trial(environment)
+  FROM decisions WHERE NOT is_left_out(environment)
     AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
   GROUP BY model, model_version, category, label(prediction)
 ) AS counted

@@ -4,5 +4,6 @@
 SELECT date_trunc('hour', LEAST(occurred, time)) AS hour, COUNT(*) AS calls,
   SUM(CASE WHEN status <> 'ok' THEN 1 WHEN status = 'ok' THEN 0 END) AS failed,
   COUNT(*) - COUNT(status) AS without_status
-FROM calls WHERE LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
+FROM calls WHERE NOT is_left_out(environment)
+  AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
 GROUP BY 1 ORDER BY 1 DESC LIMIT 48

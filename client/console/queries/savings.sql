@@ -5,7 +5,7 @@
 WITH uses AS (
   SELECT model, FALSE AS is_sdk, COALESCE(served_from IN ('exact', 'semantic'), FALSE) AS is_hit, tokens_input,
     tokens_output, tokens_saved_input, tokens_saved
-  FROM calls
+  FROM calls WHERE NOT is_left_out(environment)
   UNION ALL
   SELECT model, TRUE, is_hit, tokens_input, tokens_output, NULL, NULL FROM sdk_cache
 ), parts AS (

@@ -1,5 +1,5 @@
 //! The SQL functions that answer a question about a record: `is_imported(line)`,
-//! `is_unanswered(line)` and `is_trial(environment)`.
+//! `is_unanswered(line)`, `is_trial(environment)` and `is_left_out(environment)`.
 
 use std::sync::Arc;
 
@@ -14,8 +14,15 @@ use datafusion::logical_expr::{ColumnarValue, ScalarUDF, Volatility, create_udf}
 
 type Predicate = fn(&str) -> bool;
 
-pub(super) fn functions() -> [ScalarUDF; 3] {
+/// `has_environment` says that the tables have only the records of one chosen environment.
+pub(super) fn functions(has_environment: bool) -> [ScalarUDF; 4] {
+    let is_left_out: Predicate = if has_environment {
+        |_| false
+    } else {
+        is_trial_environment
+    };
     [
+        function("is_left_out", is_left_out),
         function("is_imported", is_imported),
         function("is_trial", is_trial_environment),
         function("is_unanswered", is_unanswered),

@@ -112,7 +112,10 @@ pub(super) async fn open(
         .with_default_features();
     let context = SessionContext::new_with_state(state.build());
     context.register_udf(field::function());
-    for function in predicates::functions() {
+    let params = scope.iter().flat_map(|scope| &scope.params);
+    let mut chosen = params.filter(|(_, value)| !value.is_empty());
+    let has_environment = chosen.any(|(name, _)| name == "environment");
+    for function in predicates::functions(has_environment) {
         context.register_udf(function);
     }
     context.register_udf(persons::function());

@@ -137,7 +137,7 @@ impl Translator<'_> {
             ] => (percentile(&self.single(fraction)?, column), rest),
             [
                 name @ ("LEAST" | "as_stored" | "as_typed" | "concerns" | "field" | "is_copy"
-                | "is_trial" | "label" | "retracted"),
+                | "is_left_out" | "is_trial" | "label" | "retracted"),
                 "(",
                 rest @ ..,
             ] => {
@@ -183,7 +183,7 @@ impl Translator<'_> {
                 format!("COALESCE(json_extract_scalar({field}), {nested}, {of_write})")
             }
             ("is_copy", [table @ .., "seq"]) => format!("{}is_copy", table.concat()),
-            ("is_trial", [.., "environment"]) => {
+            ("is_left_out" | "is_trial", [.., "environment"]) => {
                 let trials = TRIAL_ENVIRONMENTS.map(literal).join(", ");
                 format!(
                     "COALESCE(lower({}) IN ({trials}), FALSE)",

@@ -82,10 +82,10 @@ impl KnownValues {
     }
 }
 
-/// Returns a query for a column of the version's newest uses, and its parameters.
+/// Returns a query for a column of the version's newest uses that meet a condition, and its parameters.
 fn newest_uses(
     tables: &Tables,
-    column: &str,
+    (column, condition): (&str, &str),
     model: &Model,
 ) -> anyhow::Result<(String, Vec<(String, String)>)> {
     let may_be_use = |[kind, name, version]: [&str; 3]| {
@@ -97,7 +97,7 @@ fn newest_uses(
     let sql = format!(
         "SELECT {column} FROM entries
          WHERE {within} AND model IN ($name, $name || '-' || $version) AND COALESCE(model_version, model) = $version
-           AND kind IN ('decision', 'inference') AND NOT retracted(seq) AND NOT is_copy(seq)
+           AND kind IN ('decision', 'inference') AND NOT retracted(seq) AND NOT is_copy(seq) AND {condition}
          ORDER BY seq DESC LIMIT {USES_MAX}"
     );
     let params = vec![
@@ -116,7 +116,8 @@ pub(super) async fn cases(tables: &Tables, model: &Model) -> anyhow::Result<Vec<
         }
         Ok(())
     };
-    let (sql, params) = newest_uses(tables, "decision", model)?;
+    // Before its first approval, a version may have only trials to try a mandate on.
+    let (sql, params) = newest_uses(tables, ("decision", "TRUE"), model)?;
     tables.each_row(&sql, params, add).await?;
 
     let snapshot = &tables.snapshot;
@@ -142,7 +143,8 @@ pub(super) async fn reference(tables: &Tables, model: &Model) -> anyhow::Result<
                 .extend(value.map(|value| value_text(value).into_owned()));
         }
     };
-    let (sql, params) = newest_uses(tables, "line", model)?;
+    let real_uses = ("line", "NOT is_left_out(environment)");
+    let (sql, params) = newest_uses(tables, real_uses, model)?;
     tables.each_entry(&sql, params, add).await?;
 
     let mut bins = Vec::new();
@@ -164,8 +166,8 @@ pub(super) async fn reference(tables: &Tables, model: &Model) -> anyhow::Result<
     }
     ensure!(
         !bins.is_empty(),
-        "A reference needs 100 recorded decisions or 500 calls of this version. Approve it without \
-         one now, and add it to a later mandate."
+        "A reference needs 100 recorded decisions or 500 calls of this version, not counting \
+         trials. Approve it without one now, and add it to a later mandate."
     );
 
     let digest = sha256_parts(&[json!(columns).to_string().as_bytes()]);

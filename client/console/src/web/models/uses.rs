@@ -34,7 +34,10 @@ pub(super) async fn count(
         }
 
         for total in block_in_place(|| totals::within(part, period, |_| 0))? {
-            if let Some(version) = selected_version(&total, &view.filter) {
+            let model = total.stored_model.as_deref();
+            if let Some(version) = selected_version(&total, &view.filter)
+                && view.filter.counts(model, total.environment.as_deref())
+            {
                 let counts = uses.entry(version).or_default();
                 counts.decisions += u64::from(total.decisions);
                 counts.calls += u64::from(total.calls);

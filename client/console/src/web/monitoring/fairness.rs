@@ -42,7 +42,7 @@ use crate::web::page::unit::{Unit, display_name, pluralize};
 use crate::web::page::view::View;
 
 const PREDICTIONS_SQL: &str = "SELECT model, prediction, COUNT(*) AS decisions FROM decisions
-    WHERE WITHIN AND prediction IS NOT NULL
+    WHERE WITHIN AND prediction IS NOT NULL AND NOT is_left_out(environment)
       AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
     GROUP BY model, prediction ORDER BY decisions DESC, model, prediction";
 

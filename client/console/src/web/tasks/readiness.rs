@@ -44,7 +44,7 @@ const NAMED_MAX: usize = 10;
 
 /// Selects the model versions that made decisions, each with its latest approval.
 const MANDATES_SQL: &str = "
-    SELECT DISTINCT model, model_version FROM decisions WHERE WITHIN AND NOT is_trial(environment)
+    SELECT DISTINCT model, model_version FROM decisions WHERE WITHIN AND NOT is_left_out(environment)
     ORDER BY 1, 2";
 
 /// Counts the required reviews. One without a deadline is overdue if it has waited since `$limit`.

@@ -36,7 +36,8 @@ const USAGE_SQL: &str = "
       SUM(CASE WHEN is_hit THEN CAST(COALESCE(tokens_saved, tokens_output) AS DOUBLE) END) AS saved_out,
       SUM(cost) AS cost, SUM(cost_saved) AS cost_saved, COUNT(*) - COUNT(COALESCE(cost, cost_saved)) AS without_cost
     FROM (SELECT *, COALESCE(served_from IN ('exact', 'semantic'), FALSE) AS is_hit FROM calls) AS marked
-    WHERE LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
+    WHERE NOT is_left_out(environment)
+      AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
     GROUP BY model ORDER BY model";
 
 const SDK_SQL: &str = "
