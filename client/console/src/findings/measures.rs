@@ -13,7 +13,7 @@ use tokio::task::block_in_place;
 use super::failed_tests::FailedTests;
 use super::steps;
 use super::store::Facts;
-use crate::monitoring::fairness::Basis;
+use crate::monitoring::fairness::{Basis, Rates};
 use crate::monitoring::saved::{AnalysisResult, SavedAnalysis};
 use crate::monitoring::{Parity, Selection, drift};
 use crate::numbering::Numbering;
@@ -73,9 +73,18 @@ pub(crate) fn collect_measurements(
         }
     }
 
-    let measurements = tests
-        .into_iter()
-        .map(|TestResult { facts, outcome }| Measurement {
+    Ok(tests.into_iter().map(Measurement::from).collect())
+}
+
+/// States the rates that a saved analysis has given for the cases of one report.
+pub(crate) fn measure_fairness(saved: &SavedAnalysis, rates: &Rates) -> Vec<Measurement> {
+    let tests = fairness_of(saved, rates, "In this period");
+    tests.into_iter().map(Measurement::from).collect()
+}
+
+impl From<TestResult> for Measurement {
+    fn from(TestResult { facts, outcome }: TestResult) -> Self {
+        Self {
             text: format!(
                 "{}: {}",
                 facts.model_version().unwrap_or_default(),
@@ -91,8 +100,8 @@ pub(crate) fn collect_measurements(
                 TestOutcome::Inconclusive | TestOutcome::NotEvidenced => None,
             },
             finding: facts.id,
-        });
-    Ok(measurements.collect())
+        }
+    }
 }
 
 /// Returns the ID of the finding that a row has if it drifted.
@@ -219,14 +228,23 @@ pub(crate) async fn record_failed_tests(
 
 /// Lists the verdict on each model version, by month and for the whole period.
 fn fairness(saved: &SavedAnalysis, stored: &AnalysisResult) -> Vec<TestResult> {
-    let verdicts = stored.rates.by_basis().flat_map(|(basis, rows)| {
+    let period = match stored.since.as_str() {
+        "" => "Over all time".to_owned(),
+        since => format!("Since {since}"),
+    };
+    fairness_of(saved, &stored.rates, &period)
+}
+
+/// `period` begins the sentences about all months.
+fn fairness_of(saved: &SavedAnalysis, rates: &Rates, period: &str) -> Vec<TestResult> {
+    let verdicts = rates.by_basis().flat_map(|(basis, rows)| {
         let rows = rows.iter();
         rows.filter_map(move |row| Some((basis, row, row.parity?)))
     });
     let results = verdicts.filter_map(|(basis, row, parity)| {
         let slice = &row.slice;
         // One month's failure is one finding, however many bases show it.
-        let failures: Vec<_> = stored.rates.failures_of(slice).collect();
+        let failures: Vec<_> = rates.failures_of(slice).collect();
         let further = match failures.split_first() {
             Some((first, further)) if *first == basis => further,
             Some((_, further)) if further.contains(&basis) => return None,
@@ -235,10 +253,9 @@ fn fairness(saved: &SavedAnalysis, stored: &AnalysisResult) -> Vec<TestResult> {
 
         let attribute = quote(&saved.attribute);
         let month = slice.month.as_deref().unwrap_or_default();
-        let when = match (month, stored.since.as_str()) {
-            ("", "") => "Over all time".to_owned(),
-            ("", since) => format!("Since {since}"),
-            (month, _) => format!("In {month}"),
+        let when = match month {
+            "" => period.to_owned(),
+            month => format!("In {month}"),
         };
 
         let (outcome, verdict) = describe_parity(parity, &attribute, basis);

@@ -55,11 +55,11 @@ pub(crate) use chat_strays::{stray_findings, stray_incidents, stray_warning};
 pub(crate) use delivery::DeliveryProgress;
 use failed_tests::FailedTests;
 pub(crate) use failures::{early_erasure_facts, early_erasures, failures_within, record_failure};
-use measures::{TestOutcome, TestResult};
 pub(crate) use measures::{
-    collect_measurements, drift_id, failed_gaps, is_analysis_finding, record_failed_tests,
-    with_closing_steps,
+    Measurement, collect_measurements, drift_id, failed_gaps, is_analysis_finding,
+    measure_fairness, record_failed_tests, with_closing_steps,
 };
+use measures::{TestOutcome, TestResult};
 use receipts::ReceiptLog;
 use settings::AlertSettings;
 pub(crate) use store::{Disposition, Facts, FindingStatus, FindingStore};

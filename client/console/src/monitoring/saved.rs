@@ -180,6 +180,20 @@ impl SavedAnalysis {
         format!("fairness-{}", self.name)
     }
 
+    /// Returns the comparison that it defines, on other records.
+    pub(crate) fn analysis(&self, selection: Selection, folder: &Path) -> Analysis {
+        let groups = self.groups.as_ref();
+        Analysis {
+            positive: self.positive.clone(),
+            positive_truth: self.positive_truth.clone().unwrap_or_default(),
+            attribute: Some(self.attribute.clone()),
+            groups: groups.map(|name| folder.join(GROUPS_DIR).join(name)),
+            id_column: self.id_column.clone(),
+            selection,
+            progress: Arc::default(),
+        }
+    }
+
     /// Runs the analysis if it is due, and returns its latest result.
     pub(crate) async fn update(
         &self,
@@ -188,11 +202,14 @@ impl SavedAnalysis {
         client: &Client,
         folder: &Path,
     ) -> anyhow::Result<AnalysisResult> {
-        let groups = self
+        let selection = Selection {
+            model: self.model.clone().unwrap_or_default(),
+            since: self.first_day(snapshot),
+            until: String::new(),
+        };
+        let analysis = self.analysis(selection, folder);
+        let changed = analysis
             .groups
-            .as_ref()
-            .map(|name| folder.join(GROUPS_DIR).join(name));
-        let changed = groups
             .as_ref()
             .and_then(|path| path.metadata().ok()?.modified().ok());
         let mut stored = match self.stored(snapshot) {
@@ -202,20 +219,6 @@ impl SavedAnalysis {
                 return Ok(stored);
             }
             stored => stored.unwrap_or_default(),
-        };
-
-        let analysis = Analysis {
-            positive: self.positive.clone(),
-            positive_truth: self.positive_truth.clone().unwrap_or_default(),
-            attribute: Some(self.attribute.clone()),
-            groups,
-            id_column: self.id_column.clone(),
-            selection: Selection {
-                model: self.model.clone().unwrap_or_default(),
-                since: self.first_day(snapshot),
-                until: String::new(),
-            },
-            progress: Arc::default(),
         };
 
         // If the result cannot be stored, or the console stops, the reads must not repeat at once.

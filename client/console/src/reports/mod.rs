@@ -37,6 +37,7 @@ mod explanations;
 mod interventions;
 mod issuer;
 pub(crate) mod law;
+mod measures;
 mod period;
 mod person;
 mod proof;
@@ -485,7 +486,7 @@ impl ReportArgs {
 
         let stated = &mut bundle.unverified;
         stated.tables.splice(..0, review.tables);
-        let tests = remarks::tests(sources, &scope, &outline.models)?;
+        let tests = Box::pin(measures::remarks(sources, &scope, &outline.models)).await?;
         stated.remarks.extend(tests);
         stated.remarks.extend(remarks::recoveries(sources, &scope));
         let strays = Box::pin(remarks::strays(sources, &tables, &judge, &mut warnings));

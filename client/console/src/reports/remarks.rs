@@ -2,95 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use candor_ledger::entry::Model;
 use candor_ledger::ids::Seq;
-use candor_records::judge::findings::{Kind, Step};
+use candor_records::judge::findings::Step;
 use candor_records::judge::timeline::seconds;
 use candor_records::record::names;
-use candor_report::{ModelName, Remark, Scope, Topic};
+use candor_report::{Remark, Scope, Topic};
 use tokio::task::block_in_place;
 
 use super::Sources;
 use crate::chat_strays::Strays;
 use crate::findings::{
-    Facts, collect_measurements, early_erasures, failed_gaps, failures_within, stray_findings,
-    stray_incidents, with_closing_steps,
+    Facts, early_erasures, failed_gaps, failures_within, stray_findings, stray_incidents,
+    with_closing_steps,
 };
 use crate::governance::Judge;
-use crate::monitoring::Selection;
 use crate::retention::early;
 use crate::retention::minimums::Minimums;
 use crate::sql::Tables;
-
-/// Returns the results on fairness and drift for the model versions that a period's cases use.
-pub(super) fn tests(
-    sources: &Sources<'_>,
-    scope: &Scope,
-    used: &BTreeSet<ModelName>,
-) -> anyhow::Result<Vec<Remark>> {
-    if !scope.is_period() {
-        return Ok(Vec::new());
-    }
-
-    let selection = Selection {
-        model: scope.model.clone().unwrap_or_default(),
-        since: scope.since.clone().unwrap_or_default(),
-        until: scope.until.clone().unwrap_or_default(),
-    };
-    let results = collect_measurements(sources.snapshot, sources.folder, &selection)?;
-
-    let remarks = results.into_iter().filter_map(|result| {
-        let model = Model {
-            name: result.model,
-            version: result.version,
-        };
-        let is_selected = scope
-            .version
-            .as_ref()
-            .is_none_or(|version| *version == model.version);
-        if !is_selected
-            || !is_in_period(result.month.as_deref(), scope)
-            || !used.iter().any(|name| name.covers(&model))
-        {
-            return None;
-        }
-
-        let topic = match result.kind {
-            Kind::Fairness => Topic::Fairness,
-            _ => Topic::Drift,
-        };
-        let month = result
-            .month
-            .map(|month| format!(", {month}"))
-            .unwrap_or_default();
-        let title = format!(
-            "{}, version {}{month}",
-            names::display(&model.name),
-            names::display(&model.version)
-        );
-        let mut remark = Remark::new(topic, title, result.text, result.passed);
-        remark.finding = result.finding;
-        Some(remark)
-    });
-    Ok(remarks.collect())
-}
-
-/// Returns whether the scope's own dates touch a month. Measurements go by months of UTC, so a period
-/// of another time zone reaches a few hours into one that it is not about.
-fn is_in_period(month: Option<&str>, scope: &Scope) -> bool {
-    let Some(month) = month else {
-        return true;
-    };
-    let since = scope
-        .since
-        .as_deref()
-        .and_then(|text| text.get(..month.len()));
-    let until = scope
-        .until
-        .as_deref()
-        .and_then(|text| text.get(..month.len()));
-    since.is_none_or(|first| first <= month) && until.is_none_or(|last| month <= last)
-}
 
 /// Names a period's findings that its cases do not show themselves, closed ones too.
 pub(super) async fn findings(
