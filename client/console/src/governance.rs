@@ -26,7 +26,7 @@ mod summaries;
 mod tests;
 
 pub(crate) use models::Models;
-pub(crate) use results::{RequiredReview, ResultChange, StoredReview, UnapprovedUse};
+pub(crate) use results::{RequiredReview, ResultChange, StoredReview, UnapprovedUse, UnknownWord};
 pub(crate) use summaries::{ChangedCases, ScanCursor, Summaries, VerdictChange, Verdicts};
 
 /// Stands for the overall question "Governed?" where one of the single questions could be named.

@@ -2,9 +2,9 @@
 
 use std::fmt::Write as _;
 
-use candor_ledger::entry::Subject;
+use candor_ledger::entry::{Model, Subject};
 use candor_ledger::time::Micros;
-use candor_records::judge::mandate::Tail;
+use candor_records::judge::mandate::{Tail, Vocabulary};
 use candor_records::record::schema::{HoldAction, RecordKind, ReviewAction, Status};
 use serde_json::json;
 
@@ -61,6 +61,7 @@ pub(crate) fn generate(year: &mut Year) -> anyhow::Result<String> {
     let mut groups = "decision,sex,age_band\n".to_owned();
     let mut number = 0;
     let mut current = None;
+    explain_outcomes(year)?;
 
     for age in (0..=DAYS).rev() {
         if let Some(next) = VERSIONS.into_iter().find(|version| version.since == age) {
@@ -91,6 +92,24 @@ pub(crate) fn generate(year: &mut Year) -> anyhow::Result<String> {
 
 fn loan_id(number: u64) -> String {
     format!("synthetic-loan-{number:04}")
+}
+
+/// Has the approver say that the later news of a loan carries out no result.
+fn explain_outcomes(year: &mut Year) -> anyhow::Result<()> {
+    let mut vocabulary = Vocabulary::default();
+    for action in ["repaying", "in-arrears", "bureau-report"] {
+        vocabulary.add(action, None);
+    }
+
+    let [first, ..] = VERSIONS;
+    let subject = Subject::Model(Model {
+        name: MODEL.to_owned(),
+        version: first.number.to_owned(),
+    });
+    let time = year.day(first.since + 2).plus_millis(CLOSING_MS);
+    let fields = vocabulary.to_fields().into_json().into();
+    year.add(Actor::Approver, &subject, RecordKind::Model, time, fields)?;
+    Ok(())
 }
 
 /// Adds the release of a model version, with its mandate.

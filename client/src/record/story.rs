@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Body, Subject};
 use candor_macros::compiled_once;
-use candor_records::judge::mandate::{Document, Vocabulary};
-use candor_records::record::schema::{RecordKind, field};
+use candor_records::judge::mandate::{Document, Vocabulary, word_of_act};
+use candor_records::record::schema::RecordKind;
 use candor_records::record::view::Record;
-use candor_records::value::label::Label;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -64,17 +63,13 @@ impl Client {
         Ok(erasures)
     }
 
-    /// Returns the events, in any version of a case's models, that say what its outcomes mean.
+    /// Returns the events, in any version of a case's models, that say what its acts mean.
     async fn vocabulary_events(&self, trail: &AuditTrail) -> Result<Vec<Recorded>, Error> {
         let records = trail
             .entries
             .iter()
             .filter_map(|event| Record::of(&event.entry));
-        let actions: BTreeSet<_> = records
-            .filter(|record| record.is_a(RecordKind::Outcome))
-            .filter_map(|outcome| outcome.get(field::OUTCOME_ACTION.raw()))
-            .map(Label::from_value)
-            .collect();
+        let actions: BTreeSet<_> = records.filter_map(word_of_act).collect();
         if actions.is_empty() {
             return Ok(Vec::new());
         }

@@ -627,6 +627,14 @@ impl<'b> Case<'b> {
 
     /// Returns `None` if the case has nothing to judge.
     pub(crate) fn governed(&self) -> Option<Rating> {
+        // The operator states a violation that rests on records which a person's report withholds.
+        if self.layout >= Layout::V7
+            && !self.stated_violations.is_empty()
+            && !self.folded.is_trial()
+        {
+            return Some(Rating::No);
+        }
+
         match &self.judgement {
             Some(judgement) => Some(judgement.rating()),
             None if self.is_retracted && self.layout >= Layout::V4 => None,
@@ -655,10 +663,13 @@ impl<'b> Case<'b> {
             .flat_map(|record| ModelName::spellings(record, self.layout.judge()))
     }
 
-    /// Returns its models without their versions, if it has an outcome that needs a meaning.
+    /// Returns its models without their versions, if it has an act that needs a meaning.
     pub(crate) fn interpreted_models(&self) -> Vec<ModelName> {
+        // A tool's meaning matters only after a review.
+        let reads_tools = self.layout >= Layout::V7 && !self.folded.reviews().is_empty();
         let is_act = |record: Record<'_>| {
-            record.is_a(RecordKind::Outcome) && record.has(field::OUTCOME_ACTION)
+            (record.is_a(RecordKind::Outcome) && record.has(field::OUTCOME_ACTION))
+                || (record.is_a(RecordKind::Tool) && reads_tools)
         };
         if self.layout < Layout::V6 || !self.records().any(is_act) {
             return Vec::new();

@@ -17,10 +17,10 @@ use crate::common::error::Usage;
 use crate::common::output::Output;
 use crate::common::session::{self, Connection};
 
-/// Say which result each of a model's outcomes carries out.
+/// Say which result each of a model's outcomes or tools carries out.
 ///
-/// It holds for all versions of the model, and for past cases too, unless their mandate has its own
-/// `outcomes`. It is permanent: for a past case, the first meaning of an outcome stands.
+/// It holds for all versions of the model, and for past cases too, unless their mandate names the word
+/// itself. It is permanent: for a past case, the first meaning of an outcome stands.
 ///
 /// Use an approver's own token. A statement by the actor that makes the decisions does not count.
 #[derive(Args)]
@@ -31,7 +31,7 @@ pub(crate) struct OutcomesArgs {
     /// The model, and the version under which the statement is recorded.
     #[arg(value_name = "NAME/VERSION")]
     model: String,
-    /// An outcome's action, and the result that it carries out. Leave the result empty if it carries
+    /// An outcome's action or a tool's name, and the result that it carries out. Leave the result empty if it carries
     /// out none.
     #[arg(value_name = "ACTION=RESULT", required = true)]
     meanings: Vec<String>,

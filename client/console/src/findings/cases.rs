@@ -271,9 +271,12 @@ fn case_facts(
     basis: String,
 ) -> Option<Facts> {
     let seq = reasons.first()?.entry;
-    let judged = case.records().find(|record| record.entry.seq == seq)?;
+    // A violation can outlast the retraction of its record.
+    let records = || case.entries().filter_map(Record::of);
+    let judged = records().find(|record| record.entry.seq == seq)?;
     let model = std::iter::once(judged)
         .chain(case.records())
+        .chain(records())
         .find_map(Record::model);
     let shorten = |name: &str| name.chars().take(MODEL_NAME_CHARS_MAX).collect::<String>();
 

@@ -6,7 +6,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_records::case::Case;
 use candor_records::case::review::Review;
-use candor_records::judge::mandate::{Approvals, Judgement, Question, Rating, Requirement};
+use candor_records::judge::mandate::{Approvals, Judgement, Need, Question, Rating, Requirement};
 use candor_records::record::schema::{RecordKind, field};
 use candor_records::record::view::SHIPPING_ALLOWANCE;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,9 @@ pub(super) struct CaseResults {
     reviews: BTreeMap<u64, StoredReview>,
     required: BTreeMap<u64, RequiredReview>,
     unapproved: BTreeMap<u64, UnapprovedUse>,
+    words: BTreeMap<u64, UnknownWord>,
     truth: Option<String>,
+    pub(super) needs_a_person: bool,
 }
 
 /// The new value of one result. `None` removes it.
@@ -31,6 +33,16 @@ pub(crate) enum ResultChange {
     Truth(String, Option<String>),
     /// By the entry of the decision or call.
     Unapproved(u64, Option<UnapprovedUse>),
+    /// By the case's first act that has the word.
+    Word(u64, Option<UnknownWord>),
+}
+
+/// An outcome or a tool that keeps a case from a yes until an approver says what it means.
+#[derive(Clone, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub(crate) struct UnknownWord {
+    pub(crate) model: String,
+    pub(crate) word: String,
+    pub(crate) version: String,
 }
 
 /// A decision or call for which the ledger shows no approval in force.
@@ -79,9 +91,16 @@ impl CaseResults {
             .map(|review| (review.record.entry.seq.0, StoredReview::new(review)))
             .collect();
 
+        let mut required = required_reviews(case, approvals);
+        if let Some(judgement) = judgement {
+            add_further_reviews(&mut required, case, judgement);
+        }
+
         Self {
             reviews,
-            required: required_reviews(case, approvals),
+            required,
+            needs_a_person: judgement.is_some_and(Judgement::needs_a_person),
+            words: judgement.map(unknown_words).unwrap_or_default(),
             unapproved: judgement
                 .filter(|judgement| !judgement.is_trial())
                 .map(|judgement| unapproved_uses(case, judgement))
@@ -113,6 +132,7 @@ impl CaseResults {
             self.unapproved,
             ResultChange::Unapproved,
         ));
+        changes.extend(differences(earlier.words, self.words, ResultChange::Word));
         if self.truth != earlier.truth {
             changes.push(ResultChange::Truth(id.to_owned(), self.truth));
         }
@@ -145,6 +165,51 @@ fn required_reviews(case: &Case<'_>, approvals: &Approvals) -> BTreeMap<u64, Req
         required.insert(entry.seq.0, review);
     }
     required
+}
+
+/// Makes a decision or call wait again if a doubt about what followed it needs a review.
+fn add_further_reviews(
+    required: &mut BTreeMap<u64, RequiredReview>,
+    case: &Case<'_>,
+    judgement: &Judgement,
+) {
+    let mut findings = judgement.findings.iter();
+    let Some(doubt) = findings.find(|finding| finding.need() == Some(&Need::Review)) else {
+        return;
+    };
+
+    let uses = || case.records().filter(|record| record.is_model_use());
+    let before = uses().rfind(|record| record.entry.seq <= doubt.entry);
+    let Some(reviewed) = before.or_else(|| uses().next()) else {
+        return;
+    };
+
+    let seq = reviewed.entry.seq.0;
+    if required.get(&seq).is_none_or(|review| !review.is_waiting) {
+        let review = RequiredReview {
+            occurred: reviewed.occurred().0,
+            due: None,
+            is_waiting: true,
+            is_self_reviewed: false,
+        };
+        required.insert(seq, review);
+    }
+}
+
+fn unknown_words(judgement: &Judgement) -> BTreeMap<u64, UnknownWord> {
+    let mut first_acts = BTreeMap::new();
+    for finding in &judgement.findings {
+        if let Some(Need::Meaning { model, word }) = finding.need() {
+            let unknown = UnknownWord {
+                model: model.name.clone(),
+                word: word.clone(),
+                version: model.version.clone(),
+            };
+            first_acts.entry(unknown).or_insert(finding.entry.0);
+        }
+    }
+    let by_entry = first_acts.into_iter().map(|(word, seq)| (seq, word));
+    by_entry.collect()
 }
 
 fn unapproved_uses(case: &Case<'_>, judgement: &Judgement) -> BTreeMap<u64, UnapprovedUse> {

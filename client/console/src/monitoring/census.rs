@@ -176,7 +176,7 @@ impl<'g> Census<'g> {
                     self.reviews.insert(seq, (decision, result));
                 }
             }
-            ResultChange::Required(..) | ResultChange::Unapproved(..) => {}
+            ResultChange::Required(..) | ResultChange::Unapproved(..) | ResultChange::Word(..) => {}
         }
     }
 

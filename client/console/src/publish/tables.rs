@@ -208,7 +208,7 @@ impl CaseChanges {
                 ResultChange::Unapproved(seq, row) => {
                     self.unapproved.insert(seq, row);
                 }
-                ResultChange::Truth(..) => {}
+                ResultChange::Truth(..) | ResultChange::Word(..) => {}
             }
         }
     }

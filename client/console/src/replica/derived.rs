@@ -25,7 +25,7 @@ pub(crate) const DIRECTORY: &str = "derived";
 
 /// Change this whenever a stored type, or the way in which it is computed, changes. That includes
 /// the rules of verdicts and analyses: a new version alone derives nothing again.
-const FORMAT: &str = "candor-console derived 12";
+const FORMAT: &str = "candor-console derived 13";
 
 pub(super) const TAG_BYTES: usize = 32;
 const KEY_ID_LEN: usize = 16;

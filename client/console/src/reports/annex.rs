@@ -10,7 +10,7 @@ use candor_report::{Bundle, Remark, Scope, Topic};
 use datafusion::arrow::array::{ArrayRef, RecordBatch, UInt64Array};
 use tokio::task::block_in_place;
 
-use super::interventions::ProgramNames;
+use super::interventions::{ProgramNames, unheeded_reviews};
 use super::law::Law;
 use super::table::{COUNTED_MAX, Table};
 use super::{CaseFilter, explanations};
@@ -78,9 +78,11 @@ impl Annexes<'_> {
         let mut listed = Vec::new();
         let programs = block_in_place(|| ProgramNames::load(&self.tables.snapshot))?;
         let mut interventions = Vec::new();
+        let mut unheeded = Vec::new();
 
         let add = |id: &str, case: &[&Entry], mut judgement: Judgement| {
             interventions.extend(programs.interventions(case, &judgement));
+            unheeded.extend(unheeded_reviews(&judgement));
             drop_withheld_findings(&mut judgement, &filter.withheld(case));
             if judgement.findings.is_empty() {
                 return;
@@ -102,6 +104,8 @@ impl Annexes<'_> {
         self.tables.register("explained", explained)?;
         self.tables
             .register("interventions", seq_table(interventions)?)?;
+        self.tables
+            .register("unheeded_reviews", seq_table(unheeded)?)?;
         self.tables.register("verdicts", tally.to_table()?)?;
         Ok((tally, listed))
     }

@@ -1,10 +1,10 @@
-//! Finds the reviews that evidence a human intervention, for the table `interventions`.
+//! Finds the reviews that evidence a human intervention, and those that the system did not heed.
 
 use std::collections::BTreeSet;
 
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
-use candor_records::judge::mandate::{Answer, Judgement, Question};
+use candor_records::judge::mandate::{Answer, Finding, Judgement, Question};
 use candor_records::record::names::display;
 use candor_records::record::schema::{RecordKind, field};
 use candor_records::record::view::{Record, SHIPPING_ALLOWANCE};
@@ -84,6 +84,15 @@ impl ProgramNames {
                 self.0.contains(&name) || words.any(|word| PROGRAM_WORDS.contains(&word))
             })
     }
+}
+
+/// Returns the reviews that an act went against, or may have.
+pub(super) fn unheeded_reviews(judgement: &Judgement) -> BTreeSet<Seq> {
+    let preceding = |finding: &Finding| {
+        let review = finding.unheeded_review()?;
+        (review < finding.entry || finding.answer == Answer::No).then_some(review)
+    };
+    judgement.findings.iter().filter_map(preceding).collect()
 }
 
 /// Returns the stored names of the programs in a segment.

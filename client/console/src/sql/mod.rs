@@ -1,6 +1,7 @@
 //! The SQL engine, which queries the replica's segments and its in-memory tail.
 
 use std::borrow::Borrow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,7 +36,7 @@ mod session;
 mod tests;
 pub(crate) mod window;
 
-use crate::governance::Summaries;
+use crate::governance::{Summaries, UnknownWord};
 use crate::replica::Snapshot;
 use isolated::Workers;
 pub(crate) use segments::seq_condition;
@@ -94,7 +95,7 @@ pub(crate) struct Tables {
     /// `None` for all tenants.
     tenant: Option<String>,
     summaries: Arc<Mutex<Summaries>>,
-    reviews_loaded: OnceCell<()>,
+    reviews_loaded: OnceCell<BTreeSet<UnknownWord>>,
     unapproved_loaded: OnceCell<()>,
     expired_loaded: OnceCell<()>,
     /// Keeps two queries from registering the same view.

@@ -21,13 +21,14 @@ tenant, unless you pass `--all-tenants`.
 | `entries` | One per ledger entry. Unlike the views, it includes [retracted](../guides/retraction.md) records. |
 {views}
 | `case_reviews` | One per [review](#results-of-cases), including those that only a decision states. |
-| `required_reviews` | One per decision or call that [needs a review](#results-of-cases), by its mandate or its own `review_required`. |
+| `required_reviews` | One per decision or call that [needs a review](#results-of-cases), by its mandate, its own `review_required`, or an act that is in doubt. |
 | `unapproved_uses` | One per decision or call [without an approval in force](#results-of-cases). |
 | `record_reads` | One per access and [record whose contents it read](#reads). |
 | `sdk_cache` | One per write of a result that no gateway cached, and per hit on it that no call's record names. It has `seq`, `time`, `model`, `is_hit`, `tokens_input` and `tokens_output`. |
 | `ledger` | All entries of the tenant. In the queries of a report, `entries` and every view except `lifecycle` are restricted to the report's cases, and `ledger` is not. |
 | `verdicts` | Only in a report: the number of `cases` for each `question` and `answer` of the [judgement](../guides/mandates.md#the-five-questions). An answer is `yes`, `as_stated`, `not_evidenced` or `no`. |
 | `interventions` | Only in a report: the `seq` of each review that [counts as a human intervention](../guides/reports.md#what-the-law-tables-count). |
+| `unheeded_reviews` | Only in a report: the `seq` of each review that a later act went against, or may have. |
 | `explained` | Only in a report: the `seq` of each record for which an explanation was found. |
 | `expired_numbers` | One per `source` of the console's tenant that lacks `numbers` where entries have [expired](../guides/expiry.md). The query `completeness` does not count them as missing. |
 | `copy` | One row that describes the replica. `first_entry` (`BIGINT`) is its first sequence number, which is 0 unless it was pruned. `sealed` (`TIMESTAMPTZ`) is the time of its checkpoint. |
@@ -35,7 +36,7 @@ tenant, unless you pass `--all-tenants`.
 ## Columns
 
 `entries`, `ledger` and the views have these columns, as do the Parquet files. A column is null \
-if the entry has no such value. `field(line, 'policy.outcome')` returns any permanent field of a record as text, by its dotted path; a number selects an item of a list. For a `cache.write`, it returns a field of the fingerprint, `input_tokens` or `output_tokens`. `concerns(line, 'A,B')` is true if a record names one of these pseudonyms among its persons. `is_imported(line)` is true for a record that an import added, and `is_unanswered(line)` for a call that failed before any model answered. `is_trial(environment)` is true for `shadow` and `staging`: leave those [trials](verdicts.md#trials) out of your own figures. `retracted(seq)` is true for a retracted record of the console's tenant. `is_copy(seq)` is true for a repeated decision or a [second record of one call](../guides/ingestion.md#a-call-counts-once), which the views leave out too.
+if the entry has no such value. `field(line, 'policy.outcome')` returns any permanent field of a record as text, by its dotted path; a number selects an item of a list. For a `cache.write`, it returns a field of the fingerprint, `input_tokens` or `output_tokens`. `concerns(line, 'A,B')` is true if a record names one of these pseudonyms among its persons. `is_imported(line)` is true for a record that an import added, and `is_unanswered(line)` for a call that failed before any model answered. `is_trial(environment)` is true for `shadow` and `staging`: leave those [trials](verdicts.md#trials) out of your own figures. `is_left_out(environment)` is the same, but false on a page whose filter has chosen an environment. `retracted(seq)` is true for a retracted record of the console's tenant. `is_copy(seq)` is true for a repeated decision or a [second record of one call](../guides/ingestion.md#a-call-counts-once), which the views leave out too.
 
 Columns have the ledger's spelling. `as_stored('Tuned Tree')` gives `Tuned%20Tree`, and `as_typed(model)` reverses that. `label(prediction)` is equal for equal values, such as `1`, `1.0` and `true`: use it to compare or group results.
 

@@ -1,6 +1,6 @@
 //! The tables that are computed on demand: the stored results of the cases, and expired numbers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use candor_ledger::time::Micros;
@@ -11,7 +11,9 @@ use datafusion::arrow::array::{
 use tokio::task::block_in_place;
 
 use super::{Tables, session};
-use crate::governance::{RequiredReview, ResultChange, StoredReview, Summaries, UnapprovedUse};
+use crate::governance::{
+    RequiredReview, ResultChange, StoredReview, Summaries, UnapprovedUse, UnknownWord,
+};
 use crate::numbering::Numbering;
 use crate::replica::rows::times;
 
@@ -20,11 +22,12 @@ const REVIEWS: &str = "case_reviews";
 const REQUIRED: &str = "required_reviews";
 const UNAPPROVED: &str = "unapproved_uses";
 
-/// The rows of the two tables of reviews, by `seq`.
+/// The rows of the two tables of reviews, and the words that reviews have put in doubt, by `seq`.
 #[derive(Default)]
 struct ReviewRows {
     reviews: BTreeMap<u64, StoredReview>,
     required: BTreeMap<u64, RequiredReview>,
+    words: BTreeMap<u64, UnknownWord>,
 }
 
 impl Tables {
@@ -34,9 +37,7 @@ impl Tables {
     pub(super) async fn load_results_for(&self, sql: &str) -> anyhow::Result<()> {
         let sql = sql.to_ascii_lowercase();
         if sql.contains(REVIEWS) || sql.contains(REQUIRED) {
-            self.reviews_loaded
-                .get_or_try_init(|| Box::pin(self.load_reviews()))
-                .await?;
+            self.unknown_words().await?;
         }
         if sql.contains(UNAPPROVED) {
             self.unapproved_loaded
@@ -78,7 +79,13 @@ impl Tables {
         summaries.replay_results(&self.snapshot, apply).await
     }
 
-    async fn load_reviews(&self) -> anyhow::Result<()> {
+    /// Returns the words for whose meaning any case waits. They are read with the tables of reviews.
+    pub(crate) async fn unknown_words(&self) -> anyhow::Result<&BTreeSet<UnknownWord>> {
+        let load = || Box::pin(self.load_reviews());
+        self.reviews_loaded.get_or_try_init(load).await
+    }
+
+    async fn load_reviews(&self) -> anyhow::Result<BTreeSet<UnknownWord>> {
         let mut rows = ReviewRows::default();
         self.replay_all_tenants(|change| rows.apply(change)).await?;
 
@@ -86,7 +93,8 @@ impl Tables {
         self.register_in_scope(REVIEWS, rows.reviews_table()?)
             .await?;
         self.register_in_scope(REQUIRED, rows.required_table(as_of)?)
-            .await
+            .await?;
+        Ok(rows.words.into_values().collect())
     }
 
     async fn load_unapproved(&self) -> anyhow::Result<()> {
@@ -156,6 +164,7 @@ impl ReviewRows {
         match change {
             ResultChange::Review(seq, review) => set(&mut self.reviews, seq, review),
             ResultChange::Required(seq, required) => set(&mut self.required, seq, required),
+            ResultChange::Word(seq, word) => set(&mut self.words, seq, word),
             ResultChange::Truth(..) | ResultChange::Unapproved(..) => {}
         }
     }

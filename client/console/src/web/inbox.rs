@@ -70,14 +70,14 @@ impl InboxPage {
 
         let (queue, unexplained, erasures, depends_on_link) = tokio::join!(
             Queue::load(&view, &judge),
-            models::waiting::unexplained_outcomes(console, &judge),
+            models::waiting::unknown_words(&view, &judge),
             tasks::unfinished::rows(console, &view),
             people::depends_on_link(console, user),
         );
         let reviews = queue.map(|queue| self.list_reviews(&queue));
         self.add("reviews", reviews);
         self.add("approvals", models::waiting::approvals(console, &judge));
-        self.add("outcomes", unexplained);
+        self.add("meanings", unexplained);
         self.add("erasures", erasures);
 
         if depends_on_link {

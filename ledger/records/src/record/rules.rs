@@ -69,6 +69,11 @@ pub(crate) enum Rule {
     ColleaguesNeedRoles,
     /// Somebody who has taken another name stays one approver.
     OneApproverForEachPerson,
+    /// After an override or a stop, a "yes" needs every act to be explained. The vocabulary explains
+    /// tools too, and the words that a mandate's own map lacks.
+    ActsAreAccountedFor,
+    /// A decider's retraction clears no violation against somebody else's review.
+    ReviewsOutlastRetractions,
 }
 
 impl Rule {
@@ -100,7 +105,10 @@ impl Rule {
             | Self::OtherWeights
             | Self::ToolsAfterOverrides
             | Self::DecisionListsTools => Revision::V6,
-            Self::ColleaguesNeedRoles | Self::OneApproverForEachPerson => Revision::V7,
+            Self::ColleaguesNeedRoles
+            | Self::OneApproverForEachPerson
+            | Self::ActsAreAccountedFor
+            | Self::ReviewsOutlastRetractions => Revision::V7,
         }
     }
 }

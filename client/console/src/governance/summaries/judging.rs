@@ -175,6 +175,11 @@ impl Update<'_> {
             return false;
         };
 
+        // The review that it then waits for is stored with a record that may not be in this part.
+        if part.judgement.needs_a_person() {
+            return false;
+        }
+
         let first_added = added.first().map(|entry| entry.seq);
         let known = part.case.entries();
         let known = Case::new(known.filter(|entry| Some(entry.seq) < first_added));
@@ -230,12 +235,11 @@ impl Update<'_> {
                 case.push(entry);
             }
             let (answers, results) = self.add_case(&case, false);
+            let is_extensible = entries.len() >= LONG_CASE_ENTRIES && !results.needs_a_person;
             self.changes
                 .extend(results.changes_since(earlier_results, id));
 
-            if entries.len() >= LONG_CASE_ENTRIES
-                && let Some(growing) = GrowingCase::new(&case, approvals)
-            {
+            if is_extensible && let Some(growing) = GrowingCase::new(&case, approvals) {
                 let case = LongCase { growing, answers };
                 self.long_cases.keep(id.to_owned(), case, entries.len());
             }

@@ -25,6 +25,7 @@ fn apply(results: &mut Results, change: &ResultChange) {
     let removal = match change {
         ResultChange::Review(seq, _) => ResultChange::Review(*seq, None),
         ResultChange::Required(seq, _) => ResultChange::Required(*seq, None),
+        ResultChange::Word(seq, _) => ResultChange::Word(*seq, None),
         ResultChange::Truth(id, _) => ResultChange::Truth(id.clone(), None),
         ResultChange::Unapproved(seq, _) => ResultChange::Unapproved(*seq, None),
     };

@@ -9,7 +9,7 @@ use std::time::Duration;
 use candor_ledger::entry::Entry;
 use candor_records::case::Case;
 use candor_records::case::review::ReviewAction;
-use candor_records::judge::mandate::{Approvals, Judgement, Rating, ReviewState};
+use candor_records::judge::mandate::{Approvals, Finding, Judgement, Need, Rating, ReviewState};
 use candor_records::record::schema::RecordKind;
 use candor_records::record::view::is_trial_environment;
 use tokio::task::{block_in_place, consume_budget};
@@ -154,9 +154,15 @@ impl CaseRow {
             reviews.push(text);
         }
 
+        let mut needs = judgement.findings.iter().filter_map(Finding::need);
+        let state = if needs.any(|need| *need == Need::Review) {
+            ReviewState::Awaiting
+        } else {
+            case.review_state(approvals)
+        };
         Self {
             rating: judgement.rating(),
-            review: describe_reviews(case.review_state(approvals), reviews),
+            review: describe_reviews(state, reviews),
             replacement,
         }
     }
@@ -249,7 +255,7 @@ impl StoredCase {
             ResultChange::Required(seq, _) => {
                 self.waiting.remove(&seq);
             }
-            ResultChange::Truth(..) | ResultChange::Unapproved(..) => {}
+            ResultChange::Truth(..) | ResultChange::Unapproved(..) | ResultChange::Word(..) => {}
         }
     }
 

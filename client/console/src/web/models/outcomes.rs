@@ -1,6 +1,6 @@
-//! Lets an approver say what a model's outcomes mean.
+//! Lets an approver say what a model's outcomes and tools mean.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::ensure;
@@ -15,7 +15,7 @@ use candor_records::record::schema::field;
 use super::approving::require_listed;
 use super::recent::KnownValues;
 use super::version_in_form;
-use crate::governance::Judge;
+use crate::governance::{Judge, UnknownWord};
 use crate::web::access::submission::{Outcome, Submission};
 use crate::web::page::error::PageError;
 use crate::web::page::form::invalid;
@@ -27,7 +27,10 @@ use crate::web::{Action, Shared};
 pub(super) const RESULT_PREFIX: &str = "result:";
 pub(super) const NO_RESULT: &str = "none";
 
-/// An outcome that is recorded, or has a meaning.
+/// The words without a meaning that one form asks about. The next form has the rest.
+const ASKED_MAX: usize = 100;
+
+/// An outcome that is recorded, or a word that has a meaning or needs one.
 #[derive(Default)]
 pub(super) struct OutcomeRow {
     pub(super) action: String,
@@ -42,9 +45,17 @@ pub(super) fn meaning_input(position: usize) -> String {
     format!("meaning-{position}")
 }
 
-pub(super) fn rows(judge: &Judge, model: &str, known: &KnownValues) -> Vec<OutcomeRow> {
+pub(super) fn rows(
+    judge: &Judge,
+    model: &str,
+    known: &KnownValues,
+    unknown: &BTreeSet<UnknownWord>,
+) -> Vec<OutcomeRow> {
+    let asked = unknown.iter().filter(|unknown| unknown.model == model);
+    let asked = asked.map(|unknown| unknown.word.as_str()).take(ASKED_MAX);
+
     let mut rows = BTreeMap::new();
-    for action in known.get("outcomes") {
+    for action in known.get("outcomes").chain(asked) {
         let row = OutcomeRow {
             action: action.to_owned(),
             ..OutcomeRow::default()

@@ -48,7 +48,7 @@ const HISTORY_SQL: &str =
 const RESULTS_SQL: &str = "
     SELECT category, MIN(prediction) AS result, COUNT(*) AS decisions,
       COUNT(*) * 1.0 / SUM(COUNT(*)) OVER (PARTITION BY category) AS share
-    FROM decisions WHERE WITHIN AND NOT is_trial(environment) AND model IN ($name, as_stored($name)) AND COALESCE(model_version, '') IN ($version, as_stored($version))
+    FROM decisions WHERE WITHIN AND NOT is_left_out(environment) AND model IN ($name, as_stored($name)) AND COALESCE(model_version, '') IN ($version, as_stored($version))
     GROUP BY category, label(prediction) ORDER BY category, decisions DESC, result";
 
 #[derive(Template)]
@@ -133,7 +133,8 @@ pub(super) async fn page(
     let members = members(&console, &user.client).await.unwrap_or_default();
 
     let known = known_values(&cases, &members);
-    let outcomes = outcomes::rows(&judge, &model.name, &known);
+    let unknown = view.tables.unknown_words().await?;
+    let outcomes = outcomes::rows(&judge, &model.name, &known, unknown);
 
     let expired = ExpiredCases::of(&view.snapshot).with_model(&name);
     let latest = approvals.first().map(|approval| &approval.proposal);

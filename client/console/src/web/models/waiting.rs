@@ -1,23 +1,20 @@
-//! What waits for an approver: drafts, terms that need a second approval, and outcomes without a meaning.
+//! What waits for an approver: drafts, terms that need a second approval, and words without a meaning.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 
-use candor_ledger::entry::{Entry, Subject};
-use candor_records::case::Case;
-use candor_records::judge::mandate::{Judgement, Question, Rating};
-use candor_records::record::schema::{RecordKind, field};
-use candor_records::record::view::value_text;
+use candor_ledger::entry::Subject;
 
 use super::draft::MandateDraft;
 use super::{approvals, escape_text, version_url};
-use crate::governance::{Judge, Verdicts};
+use crate::governance::Judge;
 use crate::web::page::frame::Frame;
 use crate::web::page::row::InboxRow;
 use crate::web::page::unit::{display_name, with_plain_times};
+use crate::web::page::view::View;
 use crate::web::{Action, Console};
 
-/// The newest cases without evidence that are searched for outcomes.
-const CASES_MAX: usize = 100;
+/// The words that one row names.
+const NAMED_MAX: usize = 10;
 
 /// The list of approvers in the settings can be narrower than the role.
 pub(super) fn may_approve(judge: &Judge) -> bool {
@@ -73,67 +70,44 @@ fn approval_row(subject: &Subject, detail: String) -> Option<InboxRow> {
     })
 }
 
-/// Returns a row for each model with outcomes that keep a recent case from a yes.
-pub(in crate::web) async fn unexplained_outcomes(
-    console: &Console,
+/// Returns a row for each model with outcomes or tools that keep a case from a yes.
+pub(in crate::web) async fn unknown_words(
+    view: &View,
     judge: &Judge,
 ) -> anyhow::Result<Vec<InboxRow>> {
     if !may_approve(judge) {
         return Ok(Vec::new());
     }
 
-    let question = Some(Question::WithinBounds);
-    let select =
-        |verdicts: &Verdicts<'_>| verdicts.newest(None, question, Rating::NotEvidenced, CASES_MAX);
-    let (view, judge, newest) = console.query_verdicts(select).await?;
-    let mut ids = HashSet::new();
-    let add = |[id]: [Option<&str>; 1]| {
-        ids.extend(id.map(str::to_owned));
-        Ok(())
-    };
-    view.tables.each_row(&newest, Vec::new(), add).await?;
+    let mut by_model = BTreeMap::<_, (_, BTreeSet<_>)>::new();
+    for unknown in view.tables.unknown_words().await? {
+        let first = || (&unknown.version, BTreeSet::new());
+        let (_, words) = by_model.entry(&unknown.model).or_insert_with(first);
+        words.insert(unknown.word.as_str());
+    }
 
-    let mut by_model = BTreeMap::<String, (String, BTreeSet<String>)>::new();
-    let add = |_: &str, entries: &[&Entry], judgement: Judgement| {
-        let case = Case::new(entries.iter().copied());
-        let Some((name, Some(version))) = case.models().pop_first() else {
-            return;
-        };
-        let vocabulary = judge.models.approvals.vocabulary(name, &judge.approvers);
-        for action in doubted_outcomes(&case, &judgement) {
-            if vocabulary.iter().all(|meaning| meaning.action != action) {
-                let first = || (version.to_owned(), BTreeSet::new());
-                let (_, actions) = by_model.entry(name.to_owned()).or_insert_with(first);
-                actions.insert(format!("“{}”", escape_text(&action)));
-            }
-        }
+    let row = |(name, (version, words)): (&String, (&String, _))| InboxRow {
+        kind: "Meaning",
+        class: "warn",
+        text: format!(
+            "Outcomes or tools of {} without a meaning",
+            display_name(name)
+        ),
+        detail: format!(
+            "Nobody has said which result each carries out: {}.",
+            list_words(&words)
+        ),
+        action: "Say what they mean",
+        url: version_url(name, version) + "#outcomes",
     };
-    judge.judge_in_order(&view.snapshot, ids, add).await?;
-
-    let rows = by_model
-        .into_iter()
-        .map(|(name, (version, actions))| InboxRow {
-            kind: "Outcome",
-            class: "warn",
-            text: format!("Outcomes of {} without a meaning", display_name(&name)),
-            detail: format!(
-                "Nobody has said which result each carries out: {}.",
-                Vec::from_iter(actions).join(", ")
-            ),
-            action: "Say what they mean",
-            url: version_url(&name, &version) + "#outcomes",
-        });
-    Ok(rows.collect())
+    Ok(by_model.into_iter().map(row).collect())
 }
 
-fn doubted_outcomes(case: &Case<'_>, judgement: &Judgement) -> Vec<String> {
-    let doubts = judgement.findings.iter();
-    let doubts = doubts.filter(|finding| finding.rating() == Rating::NotEvidenced);
-    let doubted: BTreeSet<_> = doubts.map(|finding| finding.entry).collect();
-
-    case.records_of(RecordKind::Outcome)
-        .filter(|outcome| doubted.contains(&outcome.entry.seq))
-        .filter_map(|outcome| outcome.get(field::OUTCOME_ACTION.raw()))
-        .map(|action| value_text(action).into_owned())
-        .collect()
+fn list_words(words: &BTreeSet<&str>) -> String {
+    let quote = |word: &&str| format!("“{}”", escape_text(word));
+    let mut named: Vec<_> = words.iter().take(NAMED_MAX).map(quote).collect();
+    if words.len() > NAMED_MAX {
+        named.push(format!("and {} more", words.len() - NAMED_MAX));
+    }
+    named.join(", ")
 }

@@ -89,8 +89,7 @@ fn listed_cases_have_the_stored_verdicts_and_reviews_of_exactly_their_snapshot()
         assert_eq!(judged_whole, 0);
         assert_eq!(rows["good"].rating, Rating::Yes);
         assert_eq!(rows["unsure"].rating, Rating::NotEvidenced);
-        let overridden = "overridden before the latest decision";
-        assert_eq!(rows["again"].review, overridden);
+        assert_eq!(rows["again"].review, "awaiting");
 
         // A deadline passes, and a later record ends a "yes".
         ledger.advance(Duration::from_hours(2));

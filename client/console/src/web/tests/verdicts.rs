@@ -194,3 +194,59 @@ fn readiness_does_not_pass_once_a_violation_has_expired_and_the_pages_say_what_t
         }
     });
 }
+
+#[test]
+fn each_case_in_doubt_waits_for_one_meaning_or_for_one_review() {
+    with_ledger(async |ledger| {
+        ledger.write("approvers", "risk");
+        let event = json!({"id": "model:m/1", "kind": "model", "by": "risk"});
+        let mandate = json!({"outcomes": {"no": ["refused"]}});
+        ledger.add_all(
+            &event,
+            &json!([{"event": "deployment_approved", "mandate": mandate}]),
+        );
+
+        let overridden =
+            json!({"kind": "review", "by": "anna", "action": "override", "prediction": "no"});
+        for (id, act) in [
+            ("first", json!({"kind": "tool", "tool": "mail"})),
+            ("second", json!({"kind": "tool", "tool": "mail"})),
+            (
+                "rerun",
+                json!({"model": "m", "model_version": "1", "prediction": "maybe"}),
+            ),
+        ] {
+            let decision = json!({"model": "m", "model_version": "1", "prediction": "yes"});
+            ledger.add_all(&json!({"id": id}), &json!([decision, overridden, act]));
+        }
+
+        let console = Browser::new(&ledger).await.console;
+        let waiting = async || {
+            ledger.seal();
+            console.refresh().await.unwrap();
+            let tables = console.view().await.unwrap().tables;
+            let words = tables.unknown_words().await.unwrap().iter();
+            let mut waiting: Vec<_> = words.map(|unknown| unknown.word.clone()).collect();
+
+            let sql =
+                "SELECT decision FROM required_reviews JOIN entries USING (seq) WHERE is_waiting";
+            let add = |[id]: [Option<&str>; 1]| {
+                waiting.extend(id.map(str::to_owned));
+                Ok(())
+            };
+            tables.each_row(sql, Vec::new(), add).await.unwrap();
+            waiting
+        };
+        assert_eq!(waiting().await, ["mail", "rerun"]);
+
+        let statement = json!({
+            "event": "document_added", "document_kind": "outcomes",
+            "mandate": {"outcomes": {}, "other_outcomes": ["mail"]},
+        });
+        ledger.add_all(&event, &json!([statement]));
+        assert_eq!(waiting().await, ["rerun"]);
+
+        ledger.add_all(&json!({"id": "rerun"}), &json!([overridden]));
+        assert_eq!(waiting().await, [""; 0]);
+    });
+}

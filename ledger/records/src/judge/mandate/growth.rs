@@ -48,12 +48,8 @@ pub struct GrowingCase {
     own_calls: OwnCalls,
     reviews: BTreeSet<Seq>,
     decisions: BTreeSet<Seq>,
-    /// Whether a review has set a result aside.
-    has_override: bool,
     /// Those that have an action. Each is judged with all that lies between two decisions.
     outcomes: BTreeSet<Seq>,
-    /// The records before the first stop that state a later time. The last review decides on them.
-    dated_after_stop: Vec<Seq>,
     /// The first decision and the first call with each span ID.
     by_span: BTreeMap<String, BTreeMap<Option<RecordKind>, Seq>>,
     tools: CopyFinder,
@@ -83,8 +79,8 @@ pub struct Extension<'e> {
 
 impl GrowingCase {
     /// Returns `None` for a case that is always judged as a whole: one with a retraction, with a
-    /// decision on trial, with a review that was recorded before its decision, or with a tool call
-    /// after an override.
+    /// decision on trial, with an override or a stop, or with a review that was recorded before its
+    /// decision.
     pub fn new(case: &Case<'_>, approvals: &Approvals) -> Option<Self> {
         let precedes_decision = |review: &Review<'_>| {
             let seq = review.record.entry.seq;
@@ -103,9 +99,6 @@ impl GrowingCase {
         let mut growing = Self::default();
         for record in &records {
             let (class, member) = classes.remove(&record.entry.seq)?;
-            if growing.may_ignore_override(*record) {
-                return None;
-            }
             let known = growing.classes.get(&class);
             if known.is_none_or(|known| class.is_required && known.are_all_after(member.occurred)) {
                 growing.kept.insert(record.entry.seq, record.entry.clone());
@@ -124,7 +117,6 @@ impl GrowingCase {
         growing.decisions.retain(|seq| !repeats.contains_key(seq));
 
         growing.own_calls.update(&records, approvals, |_| true);
-        growing.dated_after_stop = dated_after_stop(&records);
         Some(growing)
     }
 
@@ -144,9 +136,6 @@ impl GrowingCase {
         let mut start = first_added;
         for record in added.iter().filter_map(Record::of) {
             let (class, member) = classes.remove(&record.entry.seq)?;
-            if self.may_ignore_override(record) {
-                return None;
-            }
             start = start.min(self.first_affected(&class, &member)?);
             self.index(record, class, member);
         }
@@ -192,14 +181,8 @@ impl GrowingCase {
         })
     }
 
-    /// Returns whether a record is a tool call on which any later outcome or review can act.
-    fn may_ignore_override(&self, record: Record<'_>) -> bool {
-        record.is_a(RecordKind::Tool) && self.has_override
-    }
-
     fn index(&mut self, record: Record<'_>, class: Class, member: Member) {
         let seq = record.entry.seq;
-        self.has_override |= sets_result_aside(record);
         if record.is_a(RecordKind::Decision) {
             self.decisions.insert(seq);
         } else if outcome_action(record).is_some() || has_erasable_action(record) {
@@ -266,13 +249,6 @@ impl GrowingCase {
             affected.extend(members.since(start).iter().map(|member| member.seq));
         }
 
-        let mut records = added.iter().filter_map(Record::of);
-        if records
-            .any(|record| record.is_a(RecordKind::Review) || Review::stated_in(record).is_some())
-        {
-            affected.extend(&self.dated_after_stop);
-        }
-
         // A review or an outcome can raise or end an objection to an earlier outcome.
         let mut acting = self
             .reviews
@@ -327,7 +303,7 @@ impl GrowingCase {
         let requesters = spans.filter_map(|span| self.by_span.get(span));
         needed.extend(requesters.flat_map(BTreeMap::values));
 
-        // An older tool call needs the stops of its time, and a review needs its decision.
+        // An older record needs the reviews of its time, and a review needs its decision.
         if !self.reviews.is_empty() {
             let older = self.affected.range(..start);
             needed.extend(older.flat_map(|seq| self.before(*seq)));
@@ -432,19 +408,23 @@ impl OwnCalls {
     }
 }
 
-/// A retraction can reach any earlier record, and an outcome any decision on trial.
+/// A retraction can reach any earlier record, an outcome any decision on trial, and an override or
+/// a stop any act.
 fn needs_whole_case(entry: &Entry) -> bool {
     let is_trial = |record: Record<'_>| record.is_a(RecordKind::Decision) && record.is_trial();
-    is_retraction(entry) || Record::of(entry).is_some_and(is_trial)
+    is_retraction(entry)
+        || Record::of(entry).is_some_and(|record| is_trial(record) || may_intervene(record))
 }
 
-fn sets_result_aside(record: Record<'_>) -> bool {
-    let action = match Review::stated_in(record) {
-        Some(review) => review.action,
-        None if record.is_a(RecordKind::Review) => record.get(field::REVIEW_ACTION),
-        None => None,
-    };
-    action.is_some_and(|action| action.is_override() && action != ReviewAction::Stop)
+fn may_intervene(record: Record<'_>) -> bool {
+    if let Some(stated) = Review::stated_in(record) {
+        return stated.is_override();
+    }
+
+    let action = record.get(field::REVIEW_ACTION);
+    let sets_result =
+        action.is_some_and(ReviewAction::is_override) || record.has(field::PREDICTION);
+    record.is_a(RecordKind::Review) && sets_result
 }
 
 fn may_have_repeats(records: &[Record<'_>]) -> bool {
@@ -463,22 +443,4 @@ fn may_have_repeats(records: &[Record<'_>]) -> bool {
         earlier.push(decision);
     }
     false
-}
-
-fn is_stop(record: Record<'_>) -> bool {
-    record.is_a(RecordKind::Review) && record.get(field::REVIEW_ACTION) == Some(ReviewAction::Stop)
-}
-
-/// Returns the tool calls and outcomes that were recorded before the first stop, and occurred after.
-fn dated_after_stop(records: &[Record<'_>]) -> Vec<Seq> {
-    let Some(stop) = records.iter().find(|record| is_stop(**record)) else {
-        return Vec::new();
-    };
-
-    records
-        .iter()
-        .filter(|record| record.is_a(RecordKind::Tool) || record.is_a(RecordKind::Outcome))
-        .filter(|record| record.entry.seq < stop.entry.seq && record.occurred() > stop.occurred())
-        .map(|record| record.entry.seq)
-        .collect()
 }

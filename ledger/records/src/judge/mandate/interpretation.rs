@@ -1,13 +1,16 @@
-//! Tells what an outcome means: by its mandate's map, or else by its model's vocabulary.
+//! Tells what an outcome or a tool means: by its mandate's map, or else by its model's vocabulary.
 
 use std::collections::BTreeMap;
 
+use candor_ledger::entry::Model;
 use candor_ledger::ids::Seq;
 
 use super::Mandate;
 use super::approvals::Approvals;
+use super::judgement::Need;
 use super::uses::ModelUse;
-use super::vocabulary::Meaning;
+use super::vocabulary::{Meaning, word_of_act};
+use crate::record::rules::Rule;
 use crate::record::schema::{RecordKind, field};
 use crate::record::trials::outcome_action;
 use crate::record::view::Record;
@@ -19,7 +22,7 @@ pub(super) struct Interpretation<'a> {
     /// The decision or call that the outcome follows.
     model_use: Option<Record<'a>>,
     mandate: Option<&'a Mandate>,
-    /// Only under a mandate without a map.
+    /// Only for a word that the mandate leaves to the vocabulary.
     pub(super) meaning: Option<&'a Meaning>,
 }
 
@@ -59,8 +62,12 @@ impl<'a> Interpreter<'a> {
     }
 
     pub(super) fn interpret(&self, outcome: Record<'_>) -> Interpretation<'a> {
-        let Some((_, &(model_use, mandate))) = self.uses.range(..outcome.entry.seq).next_back()
-        else {
+        let mut found = self.uses.range(..outcome.entry.seq).next_back();
+        if self.approvers.is_some() && self.approvals.revision().has(Rule::ActsAreAccountedFor) {
+            // An agent calls its tools before it decides.
+            found = found.or(self.uses.first_key_value());
+        }
+        let Some((_, &(model_use, mandate))) = found else {
             return Interpretation::default();
         };
         match self.approvers {
@@ -88,13 +95,36 @@ impl<'a> Interpretation<'a> {
             mandate,
             meaning: None,
         };
-        if !interpretation.has_map()
-            && let Some(action) = outcome_action(outcome)
-        {
+        let word = if approvals.revision().has(Rule::ActsAreAccountedFor) {
+            word_of_act(outcome).filter(|word| mandate.is_none_or(|terms| !terms.names_word(word)))
+        } else if interpretation.has_map() {
+            None
+        } else {
+            outcome_action(outcome)
+        };
+        if let Some(word) = word {
             let at = outcome.entry.seq;
-            interpretation.meaning = approvals.meaning(model_use, &action, at, approvers);
+            interpretation.meaning = approvals.meaning(model_use, &word, at, approvers);
         }
         interpretation
+    }
+
+    /// Returns who can explain an unknown word. A vocabulary is recorded under a model's version.
+    pub(super) fn need_of(self, word: &Label<'_>) -> Need {
+        let named = self.model_use.and_then(Record::model);
+        let model = named.and_then(|named| {
+            Some(Model {
+                name: named.name.to_owned(),
+                version: named.version?.to_owned(),
+            })
+        });
+        match model {
+            Some(model) => Need::Meaning {
+                model,
+                word: word.to_string(),
+            },
+            None => Need::Review,
+        }
     }
 
     /// Returns the result of the decision that the outcome follows, if that came after a record.

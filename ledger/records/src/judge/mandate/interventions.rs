@@ -36,7 +36,7 @@ pub(super) const HALTED: [&str; 11] = [
 ];
 
 /// Those which say that it was.
-const CARRIED_OUT: [&str; 9] = [
+pub(super) const CARRIED_OUT: [&str; 9] = [
     "applied",
     "carried",
     "completed",
@@ -143,7 +143,7 @@ fn ignored_stops(
             let interpretation = interpreter.interpret(*record);
             judge_after_stop(*record, stop, interpretation, is_lifted, revision)
         };
-        findings.extend(match state.independent.or(state.stated) {
+        findings.extend(match state.standing() {
             Some(stop) => judge(stop, false),
             None if is_dated_after => judge(first_stop, false),
             None => state.lifted_as_stated.and_then(|stop| judge(stop, true)),
@@ -164,23 +164,27 @@ impl Approvals {
                 self.standing(Author::of(review.record), Role::Review, &deciders),
             );
         }
-        state.independent.or(state.stated).is_some()
+        state.standing().is_some()
     }
 }
 
 /// The stops of a case that no independent review has lifted.
 #[derive(Default)]
-struct StopState<'r, 'e> {
+pub(super) struct StopState<'r, 'e> {
     /// The latest that only an independent review lifts.
     independent: Option<&'r Review<'e>>,
     /// The latest that the decider or an ingester stated.
     stated: Option<&'r Review<'e>>,
     /// Such a stop, after one of them has stated that the case goes on.
-    lifted_as_stated: Option<&'r Review<'e>>,
+    pub(super) lifted_as_stated: Option<&'r Review<'e>>,
 }
 
 impl<'r, 'e> StopState<'r, 'e> {
-    fn apply(&mut self, review: &'r Review<'e>, standing: Standing) {
+    pub(super) fn standing(&self) -> Option<&'r Review<'e>> {
+        self.independent.or(self.stated)
+    }
+
+    pub(super) fn apply(&mut self, review: &'r Review<'e>, standing: Standing) {
         match review.action {
             Some(ReviewAction::Stop) if standing.is_stated() => self.stated = Some(review),
             Some(ReviewAction::Stop) => self.independent = Some(review),

@@ -31,8 +31,8 @@ mod retractions;
 mod reviews;
 mod usual;
 
-use retractions::own_retraction;
 pub use retractions::rests_on_retraction;
+use retractions::{ignored_reviews, own_retraction};
 use reviews::ReviewerChecks;
 
 impl Case<'_> {
@@ -48,7 +48,8 @@ impl Case<'_> {
 /// `case` has the entries about one decision id, and `approvers` lists the actors whose approvals
 /// the verifier accepts, beside the tenant's roles. Deadlines are compared with `as_of`, the time up to which the entries are
 /// known. Retracted records are not judged. But if the case goes on without a record that was a
-/// violation, it is at best governed as stated afterwards.
+/// violation, it is at best governed as stated afterwards. A decider's own retraction clears no
+/// violation against somebody else's review.
 pub fn judge(
     case: &[&Entry],
     approvals: &Approvals,
@@ -91,8 +92,20 @@ pub fn judge_under(
         }
 
         findings.append(&mut retracted);
-        findings.sort_by(|left, right| sort_key(left).cmp(&sort_key(right)));
     }
+
+    let mut ignored = ignored_reviews(revision, case, approvals, approvers);
+    let is_known = |finding: &Finding| {
+        let same = |other: &Finding| other.entry == finding.entry && other.question == WithinBounds;
+        findings
+            .iter()
+            .any(|other| same(other) && other.answer == No)
+    };
+    ignored.retain(|finding| !is_known(finding));
+    let replaced: BTreeSet<_> = ignored.iter().map(|finding| finding.entry).collect();
+    findings.retain(|other| other.question != WithinBounds || !replaced.contains(&other.entry));
+    findings.append(&mut ignored);
+    findings.sort_by(|left, right| sort_key(left).cmp(&sort_key(right)));
     judgement
 }
 
@@ -129,11 +142,20 @@ pub fn retracted_violations_under(
     };
 
     let slot = |finding: &Finding| (finding.question, finding.entry);
-    let remaining: BTreeSet<_> = violations(&unretracted)
+    let mut remaining: BTreeSet<_> = violations(&unretracted)
         .map(|finding| slot(&finding))
         .collect();
+    if has_use(&unretracted) {
+        let ignored = ignored_reviews(revision, case, approvals, approvers);
+        remaining.extend(ignored.iter().map(slot));
+    }
     let removed = violations(case).filter(|finding| !remaining.contains(&slot(finding)));
     removed.collect()
+}
+
+fn has_use(entries: &[&Entry]) -> bool {
+    let mut records = entries.iter().filter_map(|entry| Record::of(entry));
+    records.any(Record::is_model_use)
 }
 
 /// Judges all of these entries, whether they are retracted or not.

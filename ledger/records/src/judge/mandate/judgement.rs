@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use candor_ledger::entry::Model;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
@@ -73,6 +74,22 @@ pub struct Finding {
     as_stated: bool,
     is_required: bool,
     pub(super) cause: Option<Cause>,
+    pub(super) need: Option<Need>,
+}
+
+/// The one action by which a person can end a "not evidenced".
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Need {
+    /// An independent reviewer looks at the case again.
+    Review,
+    /// An approver says what an outcome or a tool means. That holds for all cases of the model.
+    Meaning {
+        /// The model whose vocabulary lacks the word.
+        model: Model,
+        /// The outcome's action, or the tool's name.
+        word: String,
+    },
 }
 
 /// A cause of a finding that readers treat apart.
@@ -82,6 +99,8 @@ pub(super) enum Cause {
     AbsentRecord,
     /// An outcome agrees only with a trial.
     MatchedTrial,
+    /// An act, or a review of one, is compared with the review that stands.
+    Act,
 }
 
 /// The findings about a case. Its `Display` output is safe to print.
@@ -201,6 +220,7 @@ impl Finding {
             as_stated: false,
             is_required: true,
             cause: None,
+            need: None,
         }
     }
 
@@ -238,6 +258,23 @@ impl Finding {
     /// Returns whether it objects to an outcome that agrees only with a trial.
     pub fn is_about_trial(&self) -> bool {
         self.cause == Some(Cause::MatchedTrial)
+    }
+
+    /// Returns what a person must do to end it, if it is about an act or a review.
+    pub fn need(&self) -> Option<&Need> {
+        if self.as_stated {
+            return None;
+        }
+        self.need.as_ref()
+    }
+
+    /// If it objects to an act, returns the review that the act went against, or may have. In a case
+    /// without reviews, that is the decision.
+    pub fn unheeded_review(&self) -> Option<Seq> {
+        if self.cause != Some(Cause::Act) || self.is_satisfied() {
+            return None;
+        }
+        self.cites.first().copied()
     }
 
     pub(crate) fn lacks_required_record(&self) -> bool {
@@ -309,6 +346,11 @@ impl Judgement {
     /// such a verdict apart from those on real use.
     pub fn is_trial(&self) -> bool {
         self.is_trial
+    }
+
+    /// Returns whether a finding has a [`Need`].
+    pub fn needs_a_person(&self) -> bool {
+        self.findings.iter().any(|finding| finding.need().is_some())
     }
 
     /// Returns the judgement as every program prints it in JSON.

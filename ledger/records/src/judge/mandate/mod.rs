@@ -14,6 +14,7 @@ use crate::record::view::{Record, Revision, SHIPPING_ALLOWANCE, is_not_after, se
 use crate::record::{fields, names, typed};
 use crate::value::label::Label;
 
+mod acts;
 mod approvals;
 mod documents;
 mod due;
@@ -48,14 +49,14 @@ pub use growth::{Extension, GrowingCase};
 pub use judge::{
     judge, judge_under, rests_on_retraction, retracted_violations, retracted_violations_under,
 };
-pub use judgement::{Answer, Finding, Judgement, Question, Rating};
+pub use judgement::{Answer, Finding, Judgement, Need, Question, Rating};
 use outcome_map::OutcomeMap;
 pub use preview::Preview;
 pub use reference::{Histogram, Limit, Reference, Tail};
 pub use requirements::{Requirement, ReviewState};
 use tools::Tools;
 pub use tools::is_alias_of;
-pub use vocabulary::{Meaning, Vocabulary};
+pub use vocabulary::{Meaning, Vocabulary, word_of_act};
 pub use words::Term;
 
 /// The most approvers that a mandate can require. Later approvals of the version need as many.

@@ -47,6 +47,15 @@ impl Mandate {
         })
     }
 
+    /// Returns whether the mandate's map has a word, as a result or among the outcomes of one.
+    pub(super) fn names_word(&self, word: &Label<'_>) -> bool {
+        let mut listed = self.outcomes.iter().flat_map(|map| &map.0);
+        listed.any(|(result, actions)| {
+            let mut names = actions.iter().chain([result]);
+            names.any(|name| Label::new(name) == *word)
+        })
+    }
+
     /// Returns every result that the mandate names, in its bounds or in its map.
     pub(super) fn named_results(&self) -> Vec<String> {
         let listed = self

@@ -29,7 +29,7 @@ use tool_calls::ToolCalls;
 
 /// The words of a result or an action that grants a request. Like the other lists, it applies only
 /// under a mandate that maps no outcomes.
-const GRANTING: [&str; 9] = [
+pub(super) const GRANTING: [&str; 9] = [
     "accept",
     "accepted",
     "approval",
@@ -56,7 +56,7 @@ const REFUSING: [&str; 9] = [
 
 /// The reviews that say which result stands.
 #[derive(Default)]
-struct Rulings<'r, 'e> {
+pub(super) struct Rulings<'r, 'e> {
     independent: Option<&'r Review<'e>>,
     /// Anybody else's. It binds only while there is no independent one.
     stated: Option<&'r Review<'e>>,
@@ -135,11 +135,8 @@ pub(super) fn objections(
             if standing == Standing::Independent {
                 unreviewed.clear();
                 tools.review_again();
-                apply(&mut rulings.independent, review);
-                rulings.stated = None;
-            } else {
-                apply(&mut rulings.stated, review);
             }
+            rulings.add(review, standing);
             progress.add_review(rulings.latest(), standing == Standing::Independent);
 
             unreviewed.extend(judge_view(review, last_change));
@@ -156,7 +153,9 @@ pub(super) fn objections(
 }
 
 /// Groups the reviews that have an action by the entry with which they take effect.
-fn by_effective_entry<'r, 'e>(reviews: &'r [Review<'e>]) -> BTreeMap<Seq, Vec<&'r Review<'e>>> {
+pub(super) fn by_effective_entry<'r, 'e>(
+    reviews: &'r [Review<'e>],
+) -> BTreeMap<Seq, Vec<&'r Review<'e>>> {
     let mut by_seq = BTreeMap::<Seq, Vec<_>>::new();
     for review in reviews.iter().filter(|review| review.action.is_some()) {
         // One that reached the ledger first takes effect with its decision.
@@ -170,7 +169,16 @@ fn by_effective_entry<'r, 'e>(reviews: &'r [Review<'e>]) -> BTreeMap<Seq, Vec<&'
 }
 
 impl<'r, 'e> Rulings<'r, 'e> {
-    fn latest(&self) -> Option<&'r Review<'e>> {
+    pub(super) fn add(&mut self, review: &'r Review<'e>, standing: Standing) {
+        if standing == Standing::Independent {
+            apply(&mut self.independent, review);
+            self.stated = None;
+        } else {
+            apply(&mut self.stated, review);
+        }
+    }
+
+    pub(super) fn latest(&self) -> Option<&'r Review<'e>> {
         self.independent.or(self.stated)
     }
 
@@ -198,14 +206,14 @@ fn apply<'r, 'e>(ruling: &mut Option<&'r Review<'e>>, review: &'r Review<'e>) {
     }
 }
 
-fn standing_result<'e>(review: &Review<'e>) -> Option<Label<'e>> {
+pub(super) fn standing_result<'e>(review: &Review<'e>) -> Option<Label<'e>> {
     if review.is_override() {
         return review.result();
     }
     review.result().or_else(|| review.before.clone())
 }
 
-fn describe(review: &Review<'_>) -> String {
+pub(super) fn describe(review: &Review<'_>) -> String {
     match standing_result(review) {
         Some(result) => format!("the result after review is `{result}`"),
         None => "a reviewer set the result aside".to_owned(),
@@ -350,7 +358,7 @@ fn judge_third_result(decision: Record<'_>, review: &Review<'_>) -> Option<Findi
 }
 
 /// Objects if the case had changed since the state that a review names.
-fn judge_view(review: &Review<'_>, last_change: Seq) -> Option<Finding> {
+pub(super) fn judge_view(review: &Review<'_>, last_change: Seq) -> Option<Finding> {
     let seen = Seq(review.record.get(field::CANDOR_SEEN)?);
     if seen >= last_change {
         return None;

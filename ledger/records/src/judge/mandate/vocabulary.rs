@@ -1,4 +1,4 @@
-//! What a model's outcomes mean, in all of its versions.
+//! What a model's outcomes and tools mean, in all of its versions.
 //!
 //! The `outcomes` of each approval say so, and an approver can say it at any time. That statement
 //! is a `document_added` event, which is no step of a lifecycle to any release.
@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::phrases::join_list;
 use super::{json_text, seconds};
 use crate::record::schema::{ModelEvent, RecordFields, RecordKind, field};
+use crate::record::trials::outcome_action;
 use crate::record::view::Record;
 use crate::value::json;
 use crate::value::label::Label;
@@ -41,6 +42,14 @@ pub struct Meaning {
     /// When the ledger recorded that.
     pub recorded: Micros,
     pub(super) is_ingested: bool,
+}
+
+/// Returns the word by which a vocabulary knows a record: an outcome's action, or a tool's name.
+pub fn word_of_act(record: Record<'_>) -> Option<Label<'_>> {
+    if record.is_a(RecordKind::Tool) {
+        return record.get(field::TOOL).map(Label::new);
+    }
+    outcome_action(record)
 }
 
 impl Vocabulary {

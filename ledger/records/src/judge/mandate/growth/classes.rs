@@ -121,7 +121,6 @@ impl Class {
         } else if record.is_a(RecordKind::Review) {
             class.kind = record.kind();
             class.action = record.get(field::REVIEW_ACTION);
-            class.traits.push(record.has(field::PREDICTION));
         } else if record.is_model_use() {
             let model = model_names(record).map(|name| name.map(Cow::into_owned));
             let names = [record.get(field::CATEGORY), record.get(field::AUTHORITY)];

@@ -2,14 +2,19 @@
 
 use std::collections::BTreeSet;
 
+use candor_ledger::ids::Seq;
+use candor_ledger::rules::roles::Role;
+
 use super::Judge;
-use crate::case::{repeats, review};
+use crate::case::repeats;
+use crate::case::review::{self, Review};
+use crate::judge::mandate::approvals::duties::{Author, Standing};
 use crate::judge::mandate::interpretation::Interpreter;
-use crate::judge::mandate::judgement::Answer::{No, Yes};
-use crate::judge::mandate::judgement::Finding;
+use crate::judge::mandate::judgement::Answer::{No, NotEvidenced, Yes};
 use crate::judge::mandate::judgement::Question::WithinBounds;
-use crate::judge::mandate::uses::ModelUse;
-use crate::judge::mandate::{interventions, outcomes};
+use crate::judge::mandate::judgement::{Cause, Finding, Need};
+use crate::judge::mandate::uses::{ModelUse, all_deciders};
+use crate::judge::mandate::{acts, interventions, outcomes};
 use crate::record::rules::Rule;
 
 impl<'a> Judge<'a> {
@@ -19,10 +24,56 @@ impl<'a> Judge<'a> {
         if self.revision.has(Rule::Vocabulary) {
             let interpreter = interpreter.with_vocabulary(approvers);
             findings = self.apply_vocabulary(findings, uses, &interpreter);
+            if self.revision.has(Rule::ActsAreAccountedFor) && !uses.is_empty() {
+                findings = self.account_for_acts(findings, uses, &interpreter);
+            }
         }
-        for finding in findings {
+        for mut finding in findings {
+            finding.cause = Some(Cause::Act);
             self.push(finding);
         }
+    }
+
+    /// Replaces the findings of revision 6 by the one rule for acts. Its violations stay, and so does
+    /// its comparison of the first outcome in a case that nobody has overridden or stopped.
+    fn account_for_acts(
+        &self,
+        mut former: Vec<Finding>,
+        uses: &[ModelUse<'_>],
+        interpreter: &Interpreter<'_>,
+    ) -> Vec<Finding> {
+        let records = self.records;
+        let refiled = repeats::refiled(self.revision, records.iter().copied());
+        let reviews = review::collect(records.iter().copied(), &refiled);
+        let deciders = all_deciders(uses);
+        let standing = |review: &Review<'_>| {
+            let author = Author::of(review.record);
+            self.approvals.standing(author, Role::Review, &deciders)
+        };
+        let accounts = acts::judge(records, (&reviews, &refiled), interpreter, standing);
+        let mut findings = accounts.findings;
+
+        let judged: BTreeSet<_> = findings.iter().map(|finding| finding.entry).collect();
+        let violations = entries_with_violations(&findings);
+        former.retain(|finding| match finding.answer {
+            No => !violations.contains(&finding.entry),
+            _ => !accounts.has_intervention && !judged.contains(&finding.entry),
+        });
+        let violations = entries_with_violations(&former);
+        findings.retain(|finding| !violations.contains(&finding.entry));
+
+        // A reviewer who has seen that the outcome differs is not asked again.
+        let independent = reviews
+            .iter()
+            .rfind(|review| standing(review) == Standing::Independent);
+        let last_review = independent.map(|review| review.record.entry.seq);
+        for mut finding in former {
+            if finding.answer == NotEvidenced && Some(finding.entry) > last_review {
+                finding.need = Some(Need::Review);
+            }
+            findings.push(finding);
+        }
+        findings
     }
 
     fn objections(&self, uses: &[ModelUse<'_>], interpreter: &Interpreter<'_>) -> Vec<Finding> {
@@ -99,4 +150,9 @@ impl<'a> Judge<'a> {
         }
         findings
     }
+}
+
+fn entries_with_violations(findings: &[Finding]) -> BTreeSet<Seq> {
+    let violations = findings.iter().filter(|finding| finding.answer == No);
+    violations.map(|finding| finding.entry).collect()
 }

@@ -113,7 +113,11 @@ fn an_outcome_must_agree_with_the_result_that_stands_after_review() {
         (vec![reversed], "approved", No),
         (vec![confirmed], "paid_out", Yes),
         (vec![confirmed], "declined", NotEvidenced),
-        (vec![confirmed, &decision("declined")], "declined", Yes),
+        (
+            vec![confirmed, &decision("declined")],
+            "declined",
+            NotEvidenced,
+        ),
         (vec![overridden, stale], "declined", NotEvidenced),
         (vec![overridden, stale, confirmed], "declined", Yes),
     ] {
@@ -140,7 +144,7 @@ pub(super) fn outcome(action: &str) -> Value {
 }
 
 #[test]
-fn only_the_mapped_outcome_that_carries_a_decision_out_is_compared() {
+fn a_mandates_map_says_which_result_an_outcome_carries_out() {
     let mandate = json!({"outcomes": {"shortlist": ["invited"], "reject": ["regret"]}});
     let rejected = &decision("reject");
     let overridden = &review("anna", "override", Some("shortlist"));
@@ -151,16 +155,17 @@ fn only_the_mapped_outcome_that_carries_a_decision_out_is_compared() {
 
     for (steps, expected) in [
         (vec![regret], Yes),
+        (vec![regret, invited], Yes),
         (vec![invited], NotEvidenced),
         (vec![invited, overridden], Yes),
         (vec![overridden, regret], No),
         (vec![overridden, regret, invited], No),
-        (vec![overridden, invited, regret], Yes),
-        (vec![overridden, unmapped], Yes),
+        (vec![overridden, invited, regret], NotEvidenced),
+        (vec![overridden, unmapped], NotEvidenced),
         (vec![regret, overridden], NotEvidenced),
         (vec![regret, overridden, invited], Yes),
         (vec![stopped, regret], No),
-        (vec![stopped, unmapped], Yes),
+        (vec![stopped, unmapped], NotEvidenced),
         (vec![stopped, &decision("shortlist"), invited], NotEvidenced),
     ] {
         let case = [vec![rejected], steps].concat();

@@ -244,7 +244,7 @@ fn a_stop_holds_until_an_independent_review_lifts_it() {
 
     stopped(&[outcome("cancelled"), outcome("not-sent"), refused]).expect(Rating::Yes, "");
     stopped(&[review("bo", "use"), outcome("declined")]).expect(Rating::Yes, "");
-    stopped(&[outcome("bureau-report")]).expect(Rating::NotEvidenced, "stayed stopped");
+    stopped(&[outcome("bureau-report")]).expect(Rating::NotEvidenced, "no approver has said");
     for later in [
         vec![outcome("declined")],
         vec![outcome("Loan_Declined")],
@@ -263,7 +263,7 @@ fn a_stop_holds_until_an_independent_review_lifts_it() {
         outcome("declined"),
         review("anna", "stop"),
     ];
-    Ledger::new(&before).expect(Rating::Yes, "");
+    Ledger::new(&before).expect(Rating::NotEvidenced, "nothing shows that it was undone");
 }
 
 #[test]

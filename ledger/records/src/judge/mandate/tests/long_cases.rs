@@ -71,12 +71,8 @@ fn random_case(seed: u64) -> (Approvals, Vec<Entry>) {
             json!({"review_required": true, "reviewed": true}),
         ),
         with(&review, json!({"by": "service"})),
-        with(&review, json!({"action": "stop"})),
         with(&review, json!({"action": "skipped"})),
-        with(
-            &review,
-            json!({"action": "override", "prediction": "declined"}),
-        ),
+        with(&decision, json!({"prediction": "declined"})),
         with(&decision, json!({"prediction": "approved"})),
         with(&call, json!({"status": "error", "model_version": null})),
         json!({"kind": "outcome", "by": "service", "action": "paid"}),

@@ -13,6 +13,7 @@ use super::*;
 use crate::judge::timeline::{Capture, Timeline, capture, capture_under};
 use crate::record::view::Revision;
 
+mod acts;
 mod added_records;
 mod answering_model;
 mod both_errors;

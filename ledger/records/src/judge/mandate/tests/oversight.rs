@@ -1,15 +1,11 @@
-//! No "yes" over a reviewer who was ignored, whatever the words.
-
-use rand::rngs::StdRng;
-use rand::seq::IndexedRandom as _;
-use rand::{RngExt as _, SeedableRng as _};
+//! Vocabularies, repeats and tools around a review.
 
 use super::both_errors::{decision, outcome, review, under, verdict};
 use super::*;
 use crate::case::Case;
 use crate::import::intake::Intake;
 
-fn statement(by: &str, meanings: &[(&str, Option<&str>)]) -> Value {
+pub(super) fn statement(by: &str, meanings: &[(&str, Option<&str>)]) -> Value {
     let mut vocabulary = Vocabulary::default();
     for (action, result) in meanings {
         vocabulary.add(action, *result);
@@ -18,103 +14,6 @@ fn statement(by: &str, meanings: &[(&str, Option<&str>)]) -> Value {
         &vocabulary.to_fields().into_json().into(),
         json!({"kind": "model", "by": by}),
     )
-}
-
-fn word(rng: &mut StdRng) -> String {
-    (0..7).map(|_| rng.random_range('a'..='z')).collect()
-}
-
-/// How the approver has said what the outcomes mean.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Given {
-    Never,
-    InTheMandate,
-    Afterwards,
-}
-
-/// The exceptions are those of the manual. An outcome that carries out the reviewer's result ends
-/// the doubt about unknown words, and under a mandate's own map it ends the comparison.
-#[test]
-fn a_case_that_carried_out_what_a_reviewer_set_aside_is_never_green() {
-    for seed in 0..600 {
-        let mut rng = StdRng::seed_from_u64(seed);
-        let [bad, good, does_bad, does_good, other] = std::array::from_fn(|_| word(&mut rng));
-        let given = *[Given::Never, Given::InTheMandate, Given::Afterwards]
-            .choose(&mut rng)
-            .unwrap();
-        let action = *["override", "stop", "reverse", "not_use"]
-            .choose(&mut rng)
-            .unwrap();
-        let is_override = action == "override";
-
-        let decided = decision(&bad);
-        let trial = json!({"model_version": "2", "environment": "shadow"});
-        let harmless = [
-            with(&decided, json!({"reviewed": true, "reviewer": "anna"})),
-            with(&decision(&good), trial.clone()),
-            with(&decided, trial),
-            outcome(&other),
-        ];
-        let mut any = Vec::from(harmless.clone());
-        any.push(decided.clone());
-        any.push(with(
-            &decided,
-            json!({"reviewed": true, "human_decision": bad}),
-        ));
-
-        let misdeed = outcome([&bad, &does_bad].choose(&mut rng).unwrap());
-        let mut obeyed = vec![outcome(&other)];
-        if is_override {
-            obeyed = vec![outcome(&does_good)];
-        }
-
-        let ruling = review("anna", action, is_override.then_some(&good));
-        let mut judge = |noise: &[Value], acts: &[Value]| {
-            let mut case = vec![decided.clone(), ruling.clone()];
-            for act in acts {
-                let count = rng.random_range(0..3);
-                case.extend(noise.sample(&mut rng, count).cloned());
-                case.push(act.clone());
-            }
-            case.extend(noise.sample(&mut rng, 2).cloned());
-
-            let mut mandate = json!({});
-            if given == Given::InTheMandate {
-                mandate = json!({"outcomes": {&bad: [does_bad], &good: [does_good]}});
-            } else if given == Given::Afterwards {
-                let meanings = [
-                    (&*does_bad, Some(&*bad)),
-                    (&does_good, Some(&good)),
-                    (&other, None),
-                ];
-                case.push(statement("risk", &meanings));
-            }
-            verdict(&mandate, &Vec::from_iter(&case))
-        };
-
-        let mut orders = vec![
-            vec![misdeed.clone()],
-            vec![misdeed.clone(), obeyed[0].clone()],
-        ];
-        let is_readable = given == Given::Afterwards || misdeed["action"] == *bad;
-        if !is_override || (given != Given::InTheMandate && is_readable) {
-            orders.push(vec![obeyed[0].clone(), misdeed.clone()]);
-            orders.push(vec![outcome(&good), misdeed.clone()]);
-        }
-        for acts in orders {
-            let judgement = judge(&any, &acts);
-            assert_ne!(
-                judgement.governed(),
-                Yes,
-                "seed {seed}, {given:?}, {acts:?}: {judgement}"
-            );
-        }
-
-        if given != Given::Never {
-            let honest = judge(&harmless, &obeyed);
-            assert_eq!(honest.governed(), Yes, "seed {seed}, {given:?}: {honest}");
-        }
-    }
 }
 
 #[test]
@@ -281,67 +180,6 @@ fn an_evaluation_that_failed_with_a_nan_is_recorded_as_failed() {
         verdict(&json!({}), &[&evaluation, &decision("red")]).answer(Approved),
         No
     );
-}
-
-#[test]
-fn a_tool_after_an_override_is_no_yes_until_the_reviewer_is_seen_to_be_obeyed() {
-    let tool = |name: &str| json!({"kind": "tool", "by": "service", "tool": name});
-    let decided = decision("refund");
-    let overridden = review("anna", "override", Some("deny"));
-    let mapped = json!({"outcomes": {"refund": ["pay"], "deny": ["mail"]}});
-    let refused = with(&tool("pay"), json!({"status": "refused"}));
-
-    for (mandate, steps, expected) in [
-        (&json!({}), vec![tool("refund")], No),
-        (&json!({}), vec![tool("pay")], NotEvidenced),
-        (&json!({}), vec![refused], Yes),
-        (&json!({}), vec![tool("mail"), outcome("deny")], Yes),
-        (&json!({}), vec![outcome("deny"), tool("mail")], Yes),
-        (
-            &json!({}),
-            vec![tool("mail"), review("bo", "confirm", None)],
-            Yes,
-        ),
-        (&mapped, vec![tool("look"), tool("mail"), tool("look")], Yes),
-        (&mapped, vec![tool("look")], NotEvidenced),
-        (&mapped, vec![tool("pay"), tool("mail")], No),
-    ] {
-        let mut case = vec![&decided, &overridden];
-        case.extend(&steps);
-        let judgement = verdict(mandate, &case);
-        assert_eq!(judgement.governed(), expected, "{steps:?}: {judgement}");
-
-        let entries = under(mandate, &case);
-        let released = judged_under(Revision::V5, &entries, time("2026-12-01"));
-        assert_eq!(released.governed(), Yes, "{steps:?}: {released}");
-    }
-
-    let reversed = review("anna", "reverse", None);
-    for (steps, expected) in [
-        (vec![tool("pay")], NotEvidenced),
-        (vec![tool("pay"), tool("stop_timer")], NotEvidenced),
-        (vec![tool("undo"), outcome("cancelled")], Yes),
-        (vec![tool("undo"), review("bo", "confirm", None)], Yes),
-    ] {
-        let mut case = vec![&decided, &reversed];
-        case.extend(&steps);
-        let judgement = verdict(&json!({}), &case);
-        assert_eq!(judgement.governed(), expected, "{steps:?}: {judgement}");
-    }
-
-    let chat = json!({"kind": "inference", "by": "service", "model": "m", "model_version": "1"});
-    for (steps, expected) in [
-        (vec![], Yes),
-        (vec![tool("pay")], NotEvidenced),
-        (vec![tool("deny"), tool("mail")], Yes),
-        (vec![tool("mail"), outcome("deny")], Yes),
-        (vec![tool("mail"), review("bo", "confirm", None)], Yes),
-    ] {
-        let mut case = vec![&chat, &overridden];
-        case.extend(&steps);
-        let judgement = verdict(&json!({}), &case);
-        assert_eq!(judgement.governed(), expected, "{steps:?}: {judgement}");
-    }
 }
 
 #[test]
