@@ -100,6 +100,16 @@ pub(crate) struct FairnessRow {
 /// The counts of each group. The group `None` has the decisions whose group is not known.
 type CountsByGroup<'g> = BTreeMap<Option<&'g str>, Counts>;
 
+/// There is nothing to analyse.
+#[derive(Debug)]
+struct NoDecisions;
+
+impl std::fmt::Display for NoDecisions {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("no decisions with a prediction match the model and the period")
+    }
+}
+
 impl Analysis {
     pub(crate) async fn run(&self, tables: &Tables, client: &Client) -> anyhow::Result<Rates> {
         let filter = self.selection.filter(&tables.snapshot)?;
@@ -147,13 +157,22 @@ impl Analysis {
             .transpose()
     }
 
+    /// Like [`Self::run`], for a saved analysis, whose model or period may have no decisions yet.
+    pub(crate) async fn run_or_none(
+        &self,
+        tables: &Tables,
+        client: &Client,
+    ) -> anyhow::Result<Rates> {
+        match self.run(tables, client).await {
+            Err(error) if error.is::<NoDecisions>() => Ok(Rates::default()),
+            rates => rates,
+        }
+    }
+
     /// Finds the recorded predictions and true results that count as positive.
     fn positives(&self, census: &Census<'_>) -> anyhow::Result<Positives> {
         let predictions = || census.classes.keys().filter_map(|class| class.prediction);
-        ensure!(
-            predictions().next().is_some(),
-            "no decisions with a prediction match the model and the period"
-        );
+        ensure!(predictions().next().is_some(), NoDecisions);
 
         let results = census
             .classes

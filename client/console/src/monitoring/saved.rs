@@ -237,7 +237,7 @@ impl SavedAnalysis {
 
         let started = Instant::now();
         let tables = engine.tables(snapshot, Some(client.tenant()), None).await?;
-        match analysis.run(&tables, client).await {
+        match analysis.run_or_none(&tables, client).await {
             Ok(rates) => {
                 stored.rates = rates;
                 stored.as_of = snapshot.as_of();

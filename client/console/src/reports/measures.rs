@@ -95,7 +95,7 @@ async fn test_own_cases(
         .tables(sources.snapshot, tenant, None)
         .await?;
     let analysis = saved.analysis(selection, sources.folder);
-    let rates = analysis.run(&tables, sources.client).await?;
+    let rates = analysis.run_or_none(&tables, sources.client).await?;
 
     let mut results = measure_fairness(saved, &rates);
     if scope.category.is_some() {
