@@ -49,7 +49,7 @@ const RELEASED_SOURCES: [(&str, &str); 17] = [
     ("schemas/json/inference-1.json", "75d95b2ee166"),
     ("records/src/case/mod.rs", "83fe292b7111"),
     ("records/src/record/lifecycle.rs", "854a14c8e5a5"),
-    ("records/src/judge/mandate", "fabf11097a59"),
+    ("records/src/judge/mandate", "4f98cf63c087"),
     ("records/src/record/retraction.rs", "3b0b00f6f5e1"),
     ("records/src/case/review.rs", "4ed63189b7e4"),
     ("records/src/record/schema/types.rs", "4fd523833fab"),

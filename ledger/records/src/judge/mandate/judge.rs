@@ -99,7 +99,7 @@ pub fn judge_under(
         let same = |other: &Finding| other.entry == finding.entry && other.question == WithinBounds;
         findings
             .iter()
-            .any(|other| same(other) && other.answer == No)
+            .any(|other| same(other) && other.rating() >= finding.rating())
     };
     ignored.retain(|finding| !is_known(finding));
     let replaced: BTreeSet<_> = ignored.iter().map(|finding| finding.entry).collect();

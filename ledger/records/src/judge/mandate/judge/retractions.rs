@@ -31,7 +31,8 @@ pub fn rests_on_retraction(
             || own_retraction(revision, case, approvals, approvers).is_some())
 }
 
-/// Returns the violations against somebody else's review that only a decider's retractions remove.
+/// Returns the violations of somebody else's review, and the doubts about it, that only a decider's
+/// retractions remove.
 pub(super) fn ignored_reviews(
     revision: Revision,
     case: &[&Entry],
@@ -56,7 +57,8 @@ pub(super) fn ignored_reviews(
     let restore = |mut finding: Finding| {
         let review = Record::of(by_seq.get(&finding.unheeded_review()?)?)?;
         let is_others = review.is_a(RecordKind::Review) && !is_own(review.entry);
-        if finding.answer != No || !is_others {
+        let is_objection = finding.answer == No || finding.need().is_some();
+        if !is_objection || !is_others {
             return None;
         }
 

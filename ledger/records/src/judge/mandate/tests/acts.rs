@@ -295,4 +295,9 @@ fn a_decider_clears_no_violation_by_retracting_the_review_or_the_act() {
         "{text}"
     );
     assert_eq!(after("anna", &[2]).rating(), Rating::AsStated);
+
+    let kind = crate::record::retraction::KIND;
+    let own = json!({"kind": kind, "by": "service", "retracted_entries": [2], "candor_live": true});
+    let unexplained = verdict(&json!({}), &[case[0], case[1], &outcome("wire_out"), &own]);
+    assert!(unexplained.needs_a_person(), "{unexplained}");
 }
