@@ -141,6 +141,20 @@ pub enum Error {
         /// The node that rejected the request. It is empty for a ledger's directory.
         endpoint: String,
     },
+    /// A review is recorded, but its ID names no decision, call or chat.
+    #[error(
+        "the review is recorded in entry {entry}, but `{shown}` names no decision, call or chat, so it \
+         counts nowhere. If the ID is mistyped, add the review under the right one, and retract \
+         this entry. If its decision is still to come, do nothing, and write `decision:{shown}` to \
+         avoid this error",
+        shown = escaped(id)
+    )]
+    OrphanReview {
+        /// The review's ID.
+        id: String,
+        /// Its entry.
+        entry: Seq,
+    },
     /// An ID leads to cases that may be different people's, so the caller has to choose one.
     #[error(
         "`{}` does not stand for one case, because {reason}, so nothing was done. Give one of \
@@ -244,6 +258,7 @@ impl Error {
             Self::NotOpened { .. } => "NOT_OPENED",
             Self::NotText { .. } => "NOT_TEXT",
             Self::NotWitnessed { .. } => "NOT_WITNESSED",
+            Self::OrphanReview { .. } => "ORPHAN_REVIEW",
             Self::OutcomeUnknown { .. } => ErrorCode::OutcomeUnknown.as_str(),
             Self::Refused { .. } => "REFUSED",
             Self::Rejected { code, .. } => code,
@@ -296,6 +311,7 @@ impl Error {
             | Self::Memory { .. }
             | Self::NotOpened { .. }
             | Self::NotText { .. }
+            | Self::OrphanReview { .. }
             | Self::Refused { .. }
             | Self::Rejected { .. }
             | Self::SeveralCases { .. } => Fault::Caller,

@@ -20,6 +20,7 @@ pub(crate) mod keys;
 pub(crate) mod known;
 pub(crate) mod mistakes;
 pub(crate) mod order;
+mod orphans;
 mod packer;
 mod permanence;
 pub(crate) mod place;

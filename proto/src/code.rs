@@ -287,6 +287,11 @@ const CLIENT_CODES: &[[&str; 3]] = &[
         "Check that `candor ops anchor` runs and reaches its witnesses, then retry.",
     ],
     [
+        "ORPHAN_REVIEW",
+        "The review is recorded, but its ID names no decision, call or chat.",
+        "Check the ID. See [orphans](ids.md#orphans).",
+    ],
+    [
         "REFUSED",
         "The ledger's rules do not allow this operation.",
         "Look up the message's [reason](../../ledger/FORMAT.md#refusals).",

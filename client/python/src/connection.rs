@@ -727,6 +727,18 @@ impl Connection {
         })
     }
 
+    /// Fails if a new review belongs to no case.
+    fn ensure_reviewed_case<'py>(
+        &self,
+        py: Python<'py>,
+        added: &Bound<'py, Recorded>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let added = added.get().to_sdk();
+        self.run(py, async move |client: Client| {
+            client.ensure_reviewed_case(&added).await
+        })
+    }
+
     fn describe_hold<'py>(
         &self,
         py: Python<'py>,

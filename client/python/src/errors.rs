@@ -12,6 +12,7 @@ pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
         Error::Field(_) | Error::Ambiguous { .. } | Error::SeveralCases { .. } => "FieldError",
         Error::Conflict { .. } => "Conflict",
         Error::Misbehaviour(_) => "Misbehaviour",
+        Error::OrphanReview { .. } => "OrphanReview",
         Error::OutcomeUnknown { .. } => "OutcomeUnknown",
         Error::Refused { .. } => "Refused",
         Error::Erased { .. } | Error::Rejected { .. } => "Rejected",

@@ -160,6 +160,15 @@ class ModelTest(ClusterTest):
         with self.assertWarnsRegex(candor.CandorWarning, f"`decision:{unknown}`"):
             asyncio.run(candor.AsyncClient().add(unknown, {"truth": 1}, kind="outcome"))
 
+    def test_a_review_under_an_id_that_names_nothing_is_recorded_and_raises(self) -> None:
+        mistyped, announced = self.ids[:2]
+        stop = {"reviewer": "anna", "action": "stop"}
+        with self.assertRaisesRegex(candor.OrphanReview, "is recorded in entry"):
+            self.client.add(mistyped, stop, kind="review")
+        self.assertEqual(len(list(self.client.find(decision=mistyped))), 1)
+
+        self.client.add(f"decision:{announced}", stop, kind="review")
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -60,6 +60,8 @@ pub fn class_of(error: &Error, f: F, tries: Tries) -> Class {
         // Only a wait for witnesses ended, which no recorded operation does.
         | Error::NotWitnessed { .. }
         | Error::OutcomeUnknown { .. }
+        // The review has an entry, which the error only names.
+        | Error::OrphanReview { .. }
         // The read has an entry, but nothing was returned to compare it with.
         | Error::Stale { .. }
         // The error describes only the last attempt, not the earlier ones.

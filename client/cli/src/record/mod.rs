@@ -168,6 +168,9 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
         if args.kind == RecordKind::Model {
             warn_if_irregular(&client, &recorded).await;
         }
+        if !args.subject.trim_start().starts_with("decision:") {
+            client.ensure_reviewed_case(&recorded).await?;
+        }
         if let Some(warning) = client.check_outcomes(std::slice::from_ref(&recorded)).await {
             eprintln!("warning: {warning}");
         }

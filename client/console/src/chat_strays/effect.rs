@@ -128,7 +128,7 @@ impl Strays {
     }
 }
 
-fn read_cases(
+pub(super) fn read_cases(
     snapshot: &Snapshot,
     ids: BTreeSet<String>,
 ) -> anyhow::Result<BTreeMap<String, Vec<Entry>>> {

@@ -21,6 +21,7 @@ use crate::replica::segment::Segment;
 
 pub(crate) mod effect;
 pub(crate) mod filing;
+pub(crate) mod orphans;
 
 /// The name of the derived file.
 const FILE: &str = "chat-strays";
@@ -50,6 +51,7 @@ pub(crate) struct Strays {
 pub(crate) struct Stray {
     first: u64,
     pub(crate) has_contents: bool,
+    has_review: bool,
     /// The chats and calls that its ID leads to. Its call may be yet to come.
     pub(crate) chats: Vec<String>,
 }
@@ -90,13 +92,14 @@ impl Strays {
     }
 
     /// Examines the new entries. Returns the chats whose verdict with or without a stray may have
-    /// changed. After an error, the next call examines the same entries.
+    /// changed, and the cases that may have become orphans or ceased to be. After an error, the next call examines the same entries.
     pub(crate) async fn update(
         &mut self,
         snapshot: &Snapshot,
         client: &Client,
     ) -> anyhow::Result<BTreeSet<String>> {
         let former: BTreeSet<_> = self.by_chat().into_keys().map(str::to_owned).collect();
+        let former_orphans = self.orphan_ids();
         let count = self.cases.len();
         self.cases
             .retain(|_, stray| !snapshot.expiries.is_expired(stray.first));
@@ -136,6 +139,10 @@ impl Strays {
                 changed.extend(stray.chats.iter().cloned());
             }
         }
+
+        let orphans = self.orphan_ids();
+        changed.extend(former_orphans.difference(&orphans).cloned());
+        changed.extend(orphans.into_iter().filter(|id| news.touched.contains(id)));
         Ok(changed)
     }
 
@@ -144,6 +151,13 @@ impl Strays {
         self.cases
             .iter()
             .filter(|(_, stray)| !stray.chats.is_empty())
+    }
+
+    /// Returns the cases that have a review, and whose ID leads nowhere.
+    pub(crate) fn orphan_ids(&self) -> BTreeSet<String> {
+        let cases = self.cases.iter();
+        let orphans = cases.filter(|(_, stray)| stray.has_review && stray.chats.is_empty());
+        orphans.map(|(id, _)| id.clone()).collect()
     }
 
     pub(crate) fn chats_of(&self, id: &str) -> &[String] {
@@ -199,6 +213,7 @@ impl Strays {
                 let new = Stray {
                     first: *seq,
                     has_contents: false,
+                    has_review: false,
                     chats: Vec::new(),
                 };
                 let stray = match self.cases.get_mut(id) {
@@ -206,6 +221,7 @@ impl Strays {
                     None => news.candidates.entry(id.to_owned()).or_insert(new),
                 };
                 stray.has_contents |= contents.get(row).is_some();
+                stray.has_review |= kind == RecordKind::Review;
             }
         }
 
@@ -272,12 +288,14 @@ impl Strays {
     }
 
     fn forget_oldest_waiting(&mut self) {
+        // Outcomes must not crowd out a review.
+        let rank = |stray: &Stray| (stray.has_review, stray.first);
         let waiting = self.cases.values().filter(|stray| stray.chats.is_empty());
-        let mut firsts: Vec<_> = waiting.map(|stray| stray.first).collect();
-        firsts.sort_unstable();
-        if let Some(oldest_kept) = firsts.iter().rev().nth(WAITING_MAX - 1) {
+        let mut ranks: Vec<_> = waiting.map(rank).collect();
+        ranks.sort_unstable();
+        if let Some(lowest_kept) = ranks.iter().rev().nth(WAITING_MAX - 1) {
             self.cases
-                .retain(|_, stray| !stray.chats.is_empty() || stray.first >= *oldest_kept);
+                .retain(|_, stray| !stray.chats.is_empty() || rank(stray) >= *lowest_kept);
         }
         self.by_name.retain(|_, id| self.cases.contains_key(id));
     }

@@ -1,4 +1,4 @@
-//! Raises a finding on each chat whose verdict a stray would change.
+//! Raises a finding on each chat whose verdict a stray would change, and on each orphan.
 
 use std::collections::BTreeSet;
 
@@ -18,6 +18,7 @@ use super::store::{DETAILS_MAX, Facts};
 use super::{Monitor, with_closing_steps};
 use crate::chat_strays::Strays;
 use crate::chat_strays::effect::Effect;
+use crate::chat_strays::orphans::{self, Orphan};
 use crate::governance::Judge;
 use crate::replica::Snapshot;
 
@@ -37,11 +38,12 @@ impl Monitor {
         } else {
             let strays = Strays::load(snapshot, &self.client).await?;
             let mut all: BTreeSet<_> = strays.by_chat().into_keys().map(str::to_owned).collect();
+            all.append(&mut strays.orphan_ids());
             let store = self.store();
             let raised = store.all().map(|status| &status.finding.facts);
             all.extend(
                 raised
-                    .filter(|facts| facts.is_on_chat_strays())
+                    .filter(|facts| facts.kind == Kind::Gap)
                     .filter_map(|facts| facts.case.clone()),
             );
             (strays, all)
@@ -51,10 +53,16 @@ impl Monitor {
         let add = |effect: Effect| found.extend(facts(&effect).map(|facts| (facts, effect.after)));
         block_in_place(|| strays.judge(snapshot, judge, &chats, add))?;
 
+        let ids = &strays.orphan_ids() & &chats;
+        let orphans = block_in_place(|| orphans::read(snapshot, ids))?;
+        let orphans = orphans.iter().filter_map(orphan_facts);
+        found.extend(orphans.map(|facts| (facts, Rating::NotEvidenced)));
+
         let mut store = self.store();
         let mut open = store
             .all()
-            .filter(|status| status.is_open() && status.finding.facts.is_on_chat_strays())
+            .filter(|status| status.is_open() && status.finding.facts.case.is_some())
+            .filter(|status| status.finding.facts.kind == Kind::Gap)
             .count();
         for (facts, verdict) in found {
             chats.remove(facts.case.as_deref().unwrap_or_default());
@@ -194,6 +202,27 @@ fn facts(effect: &Effect) -> Option<Facts> {
         entry: Some((first.seq.0, first.actor.clone())),
         basis: Cause::basis(newest),
         ..Facts::new(Kind::Gap, &["stray", &first.seq.to_string()], summary)
+    })
+}
+
+/// Describes the finding on an ID whose reviews count nowhere.
+pub(crate) fn orphan_facts(orphan: &Orphan) -> Option<Facts> {
+    let mut records = orphan.reviews.iter().filter_map(Record::of);
+    let what = if records.any(is_stop) {
+        "A reviewer's stop"
+    } else {
+        "A review"
+    };
+    let summary =
+        format!("{what} is recorded under an ID that names no case, so no verdict counts it.");
+
+    let mut details: Vec<_> = orphan.reviews.iter().map(describe).collect();
+    details.truncate(DETAILS_MAX);
+    Some(Facts {
+        details,
+        case: Some(orphan.id.clone()),
+        basis: Cause::basis(orphan.reviews.last()?.seq),
+        ..Facts::new(Kind::Gap, &["orphan", &orphan.first.to_string()], summary)
     })
 }
 

@@ -51,7 +51,7 @@ use crate::replica::Replica;
 use crate::retention::early;
 use crate::retention::minimums::Minimums;
 use crate::sql::Engine;
-pub(crate) use chat_strays::{stray_findings, stray_incidents, stray_warning};
+pub(crate) use chat_strays::{orphan_facts, stray_findings, stray_incidents, stray_warning};
 pub(crate) use delivery::DeliveryProgress;
 use failed_tests::FailedTests;
 pub(crate) use failures::{early_erasure_facts, early_erasures, failures_within, record_failure};

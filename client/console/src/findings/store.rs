@@ -217,9 +217,10 @@ impl Facts {
         self.kind == Kind::Gap && self.entry.is_some() && self.case.is_none()
     }
 
-    /// Whether it is about the reviews and outcomes that stayed outside one chat.
+    /// Whether it is about the reviews and outcomes that stayed outside one chat. An orphan has
+    /// no chat, and so no entry.
     pub(crate) fn is_on_chat_strays(&self) -> bool {
-        self.kind == Kind::Gap && self.case.is_some()
+        self.kind == Kind::Gap && self.case.is_some() && self.entry.is_some()
     }
 
     /// Returns the ID of its case, or of the oldest if it has several.

@@ -854,3 +854,18 @@ fn the_findings_forget_expired_cases() {
         assert!(stored().contains("kept"));
     });
 }
+
+#[test]
+fn a_review_under_an_id_that_names_nothing_is_a_finding_until_its_decision_arrives() {
+    with_ledger(async |ledger| {
+        ledger.add(json!({"id": "loan17", "kind": "review", "by": "anna", "action": "stop"}));
+        assert_eq!(listed(&restart(&ledger).await), ["gap loan17 open"]);
+
+        ledger.add(json!({"id": "loan17", "model": "m", "model_version": "1"}));
+        let findings = listed(&restart(&ledger).await);
+        assert!(
+            !findings.iter().any(|finding| finding == "gap loan17 open"),
+            "{findings:?}"
+        );
+    });
+}

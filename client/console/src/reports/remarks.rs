@@ -1,19 +1,22 @@
 //! The console's own sentences for a report's first two pages.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
 use candor_records::judge::findings::Step;
 use candor_records::judge::timeline::seconds;
 use candor_records::record::names;
+use candor_records::record::view::Record;
 use candor_report::{Remark, Scope, Topic};
 use tokio::task::block_in_place;
 
 use super::Sources;
-use crate::chat_strays::Strays;
+use crate::chat_strays::{Strays, orphans};
 use crate::findings::{
-    Facts, early_erasures, failed_gaps, failures_within, stray_findings, stray_incidents,
-    with_closing_steps,
+    Facts, early_erasures, failed_gaps, failures_within, orphan_facts, stray_findings,
+    stray_incidents, with_closing_steps,
 };
 use crate::governance::Judge;
 use crate::retention::early;
@@ -31,6 +34,7 @@ pub(super) async fn findings(
     findings.extend(erasures(sources, tables).await?);
     if let Some(period) = scope.period() {
         findings.extend(failures_within(&period, sources.snapshot, sources.folder)?);
+        findings.extend(orphans_within(sources, &period).await?);
     }
 
     let findings = with_closing_steps(findings, sources.snapshot, &judge.models.approvals)?;
@@ -38,6 +42,21 @@ pub(super) async fn findings(
         .iter()
         .map(|(facts, closing)| on_finding(facts, closing.as_ref()));
     Ok(remarks.collect())
+}
+
+/// Returns the findings on a period's reviews that belong to no case. Nothing says whose they are,
+/// so they concern the report on any model.
+async fn orphans_within(
+    sources: &Sources<'_>,
+    period: &RangeInclusive<Micros>,
+) -> anyhow::Result<Vec<Facts>> {
+    let strays = Strays::load(sources.snapshot, sources.client).await?;
+    let mut orphans = block_in_place(|| orphans::read(sources.snapshot, strays.orphan_ids()))?;
+    orphans.retain(|orphan| {
+        let mut reviews = orphan.reviews.iter().filter_map(Record::of);
+        reviews.any(|review| period.contains(&review.occurred()))
+    });
+    Ok(orphans.iter().filter_map(orphan_facts).collect())
 }
 
 /// Names the strays that would change the verdict of one of the report's cases, and warns of those

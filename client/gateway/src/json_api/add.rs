@@ -55,7 +55,11 @@ pub(super) fn operation() -> ApiOperation {
                 "The gateway's journal has the records, and will add them.",
             ),
         ],
-        problems: &[Code::IdempotencyKeyReused, Code::QuotaExceeded],
+        problems: &[
+            Code::IdempotencyKeyReused,
+            Code::OrphanReview,
+            Code::QuotaExceeded,
+        ],
     };
     declaration.handled_by(add)
 }
@@ -188,6 +192,10 @@ async fn add(call: ApiCall, request: AddRequest) -> Result<AddResponse, Problem>
         return Err(Problem::field("records", problem));
     }
 
+    let waits_for_one = (request.wait || request.evidence) && count == 1;
+    let is_meant = |input: &RecordInput| input.subject.0.trim_start().starts_with("decision:");
+    let checks_case = waits_for_one && !request.records.iter().all(is_meant);
+
     let build = || build_all(&call.client, request.records);
     let (records, mut warnings) = call
         .gateway
@@ -198,6 +206,9 @@ async fn add(call: ApiCall, request: AddRequest) -> Result<AddResponse, Problem>
         if request.wait || request.evidence || !write::may_journal(&call, &records) {
             warnings.extend(wait_for_decisions(&call, &records).await?);
             let recorded = all_recorded(write::to_ledger(&call, records).await?)?;
+            if checks_case && let Some(only) = recorded.first() {
+                call.client.ensure_reviewed_case(only).await?;
+            }
             warnings.extend(call.client.check_outcomes(&recorded).await);
             for hold in recorded.iter().filter(|item| is_hold(&item.entry)) {
                 warnings.extend(call.client.finish_hold(hold.clone()).await.warnings);

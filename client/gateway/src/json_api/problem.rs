@@ -38,6 +38,7 @@ pub(super) enum Code {
     NeedsReview,
     NotFound,
     NotWitnessed,
+    OrphanReview,
     OutcomeUnknown,
     PersonalData,
     QuotaExceeded,
@@ -66,6 +67,7 @@ impl Code {
             Self::LegalHold => (409, "A legal hold protects contents"),
             Self::NeedsReview => (409, "The erasure has left records that need a review"),
             Self::NotWitnessed => (409, "Witnesses have not cosigned the entries yet"),
+            Self::OrphanReview => (409, "The review is recorded, but its ID names no case"),
             Self::SeveralCases => (409, "The ID stands for cases of different people"),
             Self::TenantKey => (409, "The gateway lacks a key of the tenant"),
             Self::Erased => (410, "The content was erased"),
@@ -204,6 +206,7 @@ impl From<Error> for Problem {
                 return Self::new(Code::TenantKey, error.to_string());
             }
             Error::SeveralCases { .. } => return Self::new(Code::SeveralCases, error.to_string()),
+            Error::OrphanReview { .. } => return Self::new(Code::OrphanReview, error.to_string()),
             Error::NotWitnessed { .. } => return Self::new(Code::NotWitnessed, error.to_string()),
             Error::OutcomeUnknown { .. } => (
                 Code::OutcomeUnknown,

@@ -95,9 +95,16 @@ class Client(Cache):
         sealed: bool = True,
         deduplicate: bool = False,
     ) -> Recorded:
-        """Adds one record and waits until it is sealed. See `Record` and `add_all`."""
+        """Adds one record and waits until it is sealed. See `Record` and `add_all`.
+
+        A review whose ID names nothing is recorded, and then raises `OrphanReview`. If its decision
+        is still to come, write the subject as `decision:ID`.
+        """
         record = Record(subject, fields, kind, schema, contents or {})
-        return self.add_all([record], sealed=sealed, deduplicate=deduplicate)[0]
+        added = self.add_all([record], sealed=sealed, deduplicate=deduplicate)[0]
+        if _may_be_orphan(record):
+            self._connection.ensure_reviewed_case(added)
+        return added
 
     def add_all(
         self, records: Sequence[Record], *, sealed: bool = True, deduplicate: bool = False
@@ -455,7 +462,10 @@ class AsyncClient(AsyncCache):
     ) -> Recorded:
         """See `Client.add`."""
         record = Record(subject, fields, kind, schema, contents or {})
-        return (await self.add_all([record], sealed=sealed, deduplicate=deduplicate))[0]
+        added = (await self.add_all([record], sealed=sealed, deduplicate=deduplicate))[0]
+        if _may_be_orphan(record):
+            await self._connection.ensure_reviewed_case(added)
+        return added
 
     async def add_all(
         self, records: Sequence[Record], *, sealed: bool = True, deduplicate: bool = False
@@ -749,6 +759,10 @@ def _to_identifiers(*values: Identifier | None) -> list[str | None]:
         if value is not None and converted[-1] is None:
             raise invalid(name, "is a missing value")
     return converted
+
+
+def _may_be_orphan(record: Record) -> bool:
+    return record.kind == "review" and not str(record.subject).lstrip().startswith("decision:")
 
 
 def _of_kind(kind: str, results: list[Recorded | CandorError]) -> list[Recorded]:

@@ -53,6 +53,10 @@ class Refused(CandorError):
     """The subject's state does not allow the operation. The refusal is recorded in the ledger."""
 
 
+class OrphanReview(CandorError):
+    """The review is recorded, but its ID names no decision, call or chat. Do not send it again."""
+
+
 class Rejected(CandorError):
     """A node rejected the request, and did not record it. Earlier steps of the call stay."""
 
