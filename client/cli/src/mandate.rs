@@ -12,7 +12,7 @@ use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::rules::roles::Role;
-use candor_records::judge::mandate::{Histogram, Limit, Mandate, Tail};
+use candor_records::judge::mandate::{Histogram, Judgement, Limit, Mandate, Tail};
 use candor_records::record::names;
 use candor_records::record::schema::{ModelEvent, RecordFields, RecordKind, field};
 use candor_records::record::view::Record;
@@ -98,30 +98,24 @@ pub(crate) struct JudgeArgs {
 }
 
 impl JudgeArgs {
-    /// Adds the judgement to a timeline's JSON and text, if that is asked for or its model
+    /// Judges a timeline, if that is asked for or its model
     /// [has a mandate](has_mandate).
-    pub(crate) fn add_to(
+    pub(crate) async fn judge(
         &self,
+        client: &Client,
         timeline: &Story,
-        has_mandate: bool,
-        (mut fields, text): (Value, String),
-    ) -> (Value, String) {
+    ) -> anyhow::Result<Option<Judgement>> {
         let is_requested = self.judge || !self.approvers.is_empty();
-        if timeline.is_register() || !(is_requested || has_mandate) {
-            return (fields, text);
+        if timeline.is_register() || !(is_requested || has_mandate(client, timeline).await?) {
+            return Ok(None);
         }
-
-        let judgement = timeline.judge(&self.approvers);
-        if let Some(fields) = fields.as_object_mut() {
-            fields.insert("judgement".to_owned(), judgement.to_json());
-        }
-        (fields, format!("{text}\n{judgement}"))
+        Ok(Some(client.judge(timeline, &self.approvers).await?))
     }
 }
 
 /// Returns whether any version of a case's models has a mandate. The use of another version, which
 /// nobody has approved, is then the violation that most needs showing.
-pub(crate) async fn has_mandate(client: &Client, story: &Story) -> anyhow::Result<bool> {
+async fn has_mandate(client: &Client, story: &Story) -> anyhow::Result<bool> {
     if story.approvals().has_mandate() {
         return Ok(true);
     }

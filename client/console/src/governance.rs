@@ -10,8 +10,10 @@ use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::{NOW, Role};
 use candor_ledger::time::Micros;
 use candor_records::case::Case;
-use candor_records::judge::mandate::{Finding, Judgement, Question, Rating};
+use candor_records::judge::mandate::{ChatStrays, Finding, Judgement, Question, Rating};
 use candor_records::judge::settings::{Approvers, Settings};
+use candor_records::judge::strays::judge_with_strays;
+use candor_records::record::view::Revision;
 use datafusion::arrow::array::{ArrayRef, AsArray as _, RecordBatch, StringArray, UInt64Array};
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
@@ -39,8 +41,13 @@ pub(crate) const INCONCLUSIVE: &str = "inconclusive";
 pub(crate) struct Judge {
     pub(crate) models: Models,
     pub(crate) approvers: Vec<String>,
+    /// Empty until the caller sets it. Stored verdicts never count these.
+    pub(crate) strays: Arc<WorseningStrays>,
     as_of: Micros,
 }
+
+/// By chat, the reviews and outcomes outside it that make its verdict worse.
+pub(crate) type WorseningStrays = BTreeMap<String, Vec<Entry>>;
 
 /// The answers about one case.
 #[derive(Clone, Copy)]
@@ -71,12 +78,31 @@ impl Judge {
         Ok(Self {
             models: Models::load(snapshot)?,
             approvers: approvers(&snapshot.settings, folder)?,
+            strays: Arc::default(),
             as_of: snapshot.checkpoint.sealed(),
         })
     }
 
     pub(crate) fn verdict(&self, case: &Case<'_>) -> Judgement {
         case.verdict(&self.models.approvals, &self.approvers, self.as_of)
+    }
+
+    pub(crate) fn verdict_if_joined(&self, strays: &ChatStrays<'_>) -> Judgement {
+        let approvals = &self.models.approvals;
+        strays.judge_joined(Revision::default(), approvals, &self.approvers, self.as_of)
+    }
+
+    /// Returns the verdict on a case, counting its strays.
+    fn verdict_with_strays(&self, id: &str, entries: &[&Entry]) -> Judgement {
+        let strays: Vec<_> = self.strays.get(id).into_iter().flatten().collect();
+        let approvals = &self.models.approvals;
+        judge_with_strays(
+            Revision::default(),
+            (entries, &strays),
+            approvals,
+            &self.approvers,
+            self.as_of,
+        )
     }
 
     /// Returns whether the tenant's roles or the console's list name any approver.
@@ -116,8 +142,10 @@ impl Judge {
 
         for case in snapshot.read_cases(&cases) {
             let (id, entries) = case?;
-            if let Some(judgement) = self.judge_case(&Case::new(&entries), self.as_of) {
-                visit(id, &Vec::from_iter(&entries), judgement);
+            let entries = Vec::from_iter(&entries);
+            let judgement = self.verdict_with_strays(id, &entries);
+            if !judgement.findings.is_empty() {
+                visit(id, &entries, judgement);
             }
             // Other tasks may be waiting for this thread.
             tokio::task::consume_budget().await;

@@ -19,7 +19,6 @@ use candor_records::record::view::Revision;
 use candor_records::value::json::from_canonical;
 use candor_report::{Bundle, Completeness};
 use candor_sample::{Day, GROUPS_FILE, LENDERS_WORDS, Misdeed, Plan};
-use candor_test_support::mock::lock;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
@@ -28,7 +27,7 @@ use crate::findings::FindingStatus;
 use crate::findings::command::current_findings;
 use crate::replica::Replica;
 use crate::replica::derived::Key;
-use crate::reports::{ReportArgs, Sources};
+use crate::reports::ReportArgs;
 use crate::sql::Engine;
 use crate::testing::{Ledger, with_ledger};
 
@@ -194,8 +193,7 @@ impl Company {
 
     /// Returns each case that is not governed, with the questions that it answers with "no".
     fn objections(&self, revision: Revision) -> BTreeMap<String, BTreeSet<Question>> {
-        let cluster = lock(&self.ledger.cluster);
-        let entries: Vec<_> = (0..cluster.size()).map(|seq| cluster.entry(seq)).collect();
+        let entries = self.ledger.entries();
         let mut approvals = Approvals::under(revision);
         let mut cases = BTreeMap::<_, Vec<&Entry>>::new();
         for entry in &entries {
@@ -210,7 +208,7 @@ impl Company {
         let total = cases.len();
         let mut objections = BTreeMap::new();
         for (id, case) in cases {
-            let judgement = judge_under(revision, &case, &approvals, &[], cluster.now);
+            let judgement = judge_under(revision, &case, &approvals, &[], self.ledger.now());
             if !judgement.findings.is_empty() && judgement.rating() != Rating::Yes {
                 objections.insert(
                     id,
@@ -232,15 +230,7 @@ impl Company {
         let mut args = ReportArgs::default();
         args.filter.since = Some(since.to_owned());
         args.filter.until = Some(until.to_owned());
-        args.no_proof = true;
-        let sources = Sources {
-            client: &self.ledger.client,
-            engine: &self.engine,
-            snapshot: &self.replica.snapshot().unwrap(),
-            folder: self.ledger.folder(),
-            config: &self.ledger.config(),
-        };
-        let report = Box::pin(args.report(&sources, None)).await.unwrap();
+        let report = self.ledger.report(&self.replica, args).await;
 
         // This ledger has no index service. `test_honest_quarter.py` has a report with its proof.
         let mut bundle = Bundle::parse(&report.html).unwrap();

@@ -3,13 +3,15 @@
 use candor_ledger::entry::{Entry, tenant};
 use candor_ledger::internal::{expiry, issued};
 use candor_ledger::rules::{roles, settings};
+use candor_records::judge::expiry::Verdicts;
 use candor_records::record::view::Record;
 
-const KINDS: [&str; 18] = [
+const KINDS: [&str; 19] = [
     expiry::CONFIRMATION_KIND,
     expiry::DECLARATION_KIND,
     expiry::LIST_KIND,
     expiry::REMOVAL_KIND,
+    Verdicts::KIND,
     issued::KIND,
     roles::KIND,
     settings::KIND,

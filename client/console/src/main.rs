@@ -461,17 +461,13 @@ async fn run_cases(
     format: Format,
 ) -> anyhow::Result<()> {
     let (snapshot, tables) = current_tables(replica).await?;
-    let judge = Judge::load(&snapshot, folder)?;
+    let mut judge = Judge::load(&snapshot, folder)?;
     args.filter.resolve(&replica.client).await?;
     let backdated = args.filter.backdated(&tables, &judge).await?;
     if let Some(warning) = reports::backdated::warning(&backdated) {
         eprintln!("warning: {warning}");
     }
-    match findings::stray_warning(&snapshot, &replica.client, &judge).await {
-        Ok(None) => {}
-        Ok(Some(warning)) => eprintln!("warning: {warning}"),
-        Err(error) => eprintln!("warning: cannot look for reviews outside their chats: {error:#}"),
-    }
+    judge.count_strays(&snapshot, &replica.client).await?;
 
     let accept = |finding: &Finding| args.all || !finding.is_satisfied();
     let rows = judge

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use candor_client::Client;
 use candor_ledger::digest::sha3_256;
-use candor_ledger::entry::{Content, RulesChange};
+use candor_ledger::entry::{Content, Entry, RulesChange};
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
 use candor_ledger::internal::decide_with;
 use candor_ledger::internal::expiry::Forgotten;
@@ -29,6 +29,7 @@ mod expiry;
 
 use crate::replica::Replica;
 use crate::replica::derived::Key;
+use crate::reports::{Report, ReportArgs, Sources};
 use crate::sql::{Engine, Tables, output};
 pub(crate) use expiry::has_text;
 
@@ -201,6 +202,24 @@ impl Ledger {
     /// Returns the position of the next entry.
     pub(crate) fn end(&self) -> Seq {
         Seq(lock(&self.cluster).size())
+    }
+
+    pub(crate) fn entries(&self) -> Vec<Entry> {
+        let cluster = lock(&self.cluster);
+        (0..cluster.size()).map(|seq| cluster.entry(seq)).collect()
+    }
+
+    /// Makes a report without its proof of completeness, since this ledger has no index service.
+    pub(crate) async fn report(&self, replica: &Replica, mut args: ReportArgs) -> Report {
+        args.no_proof = true;
+        let sources = Sources {
+            client: &self.client,
+            engine: &Engine::new(crate::REPORT_LIMITS).unwrap(),
+            snapshot: &replica.snapshot().unwrap(),
+            folder: self.folder(),
+            config: &self.config(),
+        };
+        Box::pin(args.report(&sources, None)).await.unwrap()
     }
 
     pub(crate) fn seal(&self) {

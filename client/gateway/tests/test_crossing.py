@@ -774,7 +774,8 @@ class Strays(WithModel):
         # One stop comes before its call, one from a writer that cannot search, and one is obeyed.
         early, unset, obeyed = [Customer(seed, ledger, is_named=False) for seed in range(3)]
         early.id = "chat-17"
-        ledger.client.add(early.id, {"reviewer": "u-4", "action": "stop"}, kind="review")
+        with self.assertRaises(candor.OrphanReview):
+            ledger.client.add(early.id, {"reviewer": "u-4", "action": "stop"}, kind="review")
         for customer in [early, unset, obeyed]:
             customer.way_session()
         ledger.wait_until_recorded()
@@ -791,6 +792,9 @@ class Strays(WithModel):
             ledger.client.add(chat, {"action": "sent"}, kind="outcome")
 
         self.assertEqual(self.reported(), {chats[0], chats[1]})
+        self.assertIn("Governed? No", ledger.attempt("verify", "period.html").stdout)
+        verdicts = [ledger.api(f"cases/{chat}").json()["judgement"] for chat in chats]
+        self.assertEqual([verdict["governed"] for verdict in verdicts], ["no", "no", "yes"])
         log = (ledger.folder / "log").read_text
         wait_for(lambda: "/sign-in" in log(), log)
         link = re.search(r"http\S+/sign-in\?code=\w+", log())
@@ -798,6 +802,7 @@ class Strays(WithModel):
         self.console.base_url = self.console.get(link[0]).url.join("/")
         for chat in chats[:2]:
             wait_for(lambda chat=chat: "File it in this chat" in self.page(chat), str)
+            self.assertIn("Governed? No", self.page(chat))
         self.assertNotIn("File it in this chat", self.page(chats[2]))
 
         self.press("file", chats[0])
@@ -816,7 +821,7 @@ class Strays(WithModel):
         """Returns the chats that a report on the period warns of, and also names on its page."""
         done = self.ledger.attempt("report", "--model", "m", "--wait=0", "--out", "period.html")
         self.assertEqual(done.returncode, 0, done.stderr)
-        named = re.compile(r"outside its chat, and would change .*? The chat is case (\w+)")
+        named = re.compile(r"outside its chat, and changes .*? The chat is case (\w+)")
         warned = set(named.findall(done.stderr))
         self.assertLessEqual(
             warned, set(named.findall((self.ledger.folder / "period.html").read_text()))

@@ -18,6 +18,7 @@ use candor_ledger::internal::recovery::Recovery;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_macros::forward_to;
+use candor_records::judge::expiry::Verdicts;
 use candor_records::judge::settings::{Retention, Section, Settings};
 use candor_records::record::turn::TurnId;
 use candor_records::transcript::Transcript;
@@ -162,6 +163,11 @@ pub trait ClientExt {
     async fn read_barrier(&self) -> Result<(), Error>;
     fn check_opens(&self, seq: Seq, stored: RecordContent) -> Result<(), Error>;
     fn storable_id(&self, id: &str) -> String;
+    async fn record_expiry_verdicts(
+        &self,
+        verdicts: &Verdicts,
+        options: ChangeOptions,
+    ) -> Result<Recorded, Error>;
     async fn record_expiry(
         &self,
         record: &ExpiryRecord,

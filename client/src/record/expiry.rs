@@ -2,6 +2,7 @@
 
 use candor_ledger::internal::expiry::ExpiryRecord;
 use candor_macros::compiled_once;
+use candor_records::judge::expiry::Verdicts;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -18,15 +19,21 @@ impl Client {
         options: ChangeOptions,
     ) -> Result<Recorded, Error> {
         self.inner.ensure_writer()?;
-        let record = NewRecord {
-            subject: record.subject(),
-            kind: record.kind().to_owned(),
-            schema: record.schema(),
-            record: record.to_object(),
-            contents: Vec::new(),
-            originals: None,
-            is_imported: false,
-        };
+        let fields = record.to_object();
+        let record = NewRecord::exact(record.subject(), record.kind(), &record.schema(), fields);
+        self.add_verbatim(record, options).await
+    }
+
+    /// Records the verdicts of the cases that the next declaration lists.
+    pub(crate) async fn record_expiry_verdicts(
+        &self,
+        verdicts: &Verdicts,
+        options: ChangeOptions,
+    ) -> Result<Recorded, Error> {
+        self.inner.ensure_writer()?;
+        let schema = format!("{}/1", Verdicts::KIND);
+        let fields = verdicts.to_object();
+        let record = NewRecord::exact(Verdicts::subject(), Verdicts::KIND, &schema, fields);
         self.add_verbatim(record, options).await
     }
 }

@@ -11,6 +11,7 @@ impl Story {
     ///
     /// The model's events come from a node's search, which is not proved to be complete. The
     /// console and the auditor work on all entries, so only they can rule out a withheld event.
+    /// [`Client::judge`](crate::Client::judge) also counts a chat's strays.
     pub fn judge(&self, approvers: &[String]) -> Judgement {
         self.case()
             .verdict(&self.approvals(), approvers, self.as_of())

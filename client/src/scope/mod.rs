@@ -27,6 +27,7 @@ mod search;
 pub(crate) mod start;
 mod strays;
 mod survey;
+mod verdict;
 pub(crate) mod walk;
 
 /// The records that a verb covers, and those that it names.

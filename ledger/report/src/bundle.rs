@@ -77,6 +77,9 @@ pub struct Bundle {
     /// The sums over the cases of its case file, if it has one. The spans then have only examples.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub figures: Option<Figures>,
+    /// From layout 7 on, the strays that worsen each chat's verdict, by their entries.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub chat_strays: BTreeMap<String, Vec<u64>>,
     /// The parts that were left out on purpose.
     pub withheld: Withheld,
     /// The parts that rest on the producer's word.
@@ -381,6 +384,7 @@ impl Bundle {
             approvers: None,
             former_approvers: Vec::new(),
             figures: None,
+            chat_strays: BTreeMap::new(),
             withheld: Withheld::default(),
             unverified: Unverified::default(),
             first_issued: None,

@@ -60,6 +60,8 @@ pub(crate) struct Case<'b> {
     pub(crate) review_state: Option<ReviewState>,
     /// The violations that the producer states, because the file cannot show them.
     pub(crate) stated_violations: Vec<&'b str>,
+    /// The reviews and outcomes of other cases that the producer links to this chat.
+    pub(crate) strays: Vec<&'b Entry>,
     /// What the report shows of its contents, if [`Selection::for_page`] has opened them.
     pub(crate) contents: CaseContents,
     /// The results that were cached for the decision.
@@ -202,13 +204,7 @@ impl<'b> Selection<'b> {
             }
         }
 
-        for remark in &bundle.unverified.remarks {
-            if remark.topic == Topic::Violation
-                && let Some(case) = cases.get_mut(remark.title.as_str())
-            {
-                case.stated_violations.push(&remark.text);
-            }
-        }
+        selection.add_stated_objections(&mut cases);
 
         let model = if bundle.layout() >= Layout::V4 {
             bundle.scope.model.as_deref()
@@ -243,6 +239,29 @@ impl<'b> Selection<'b> {
             .other_versions
             .retain(|model, _| interpreted.iter().any(|name| name.covers(model)));
         Ok(selection)
+    }
+
+    /// Gives each case the violations and the strays that the producer states. Both can only worsen it.
+    fn add_stated_objections(&self, cases: &mut BTreeMap<&'b str, Case<'b>>) {
+        let bundle = self.bundle;
+        for remark in &bundle.unverified.remarks {
+            if remark.topic == Topic::Violation
+                && let Some(case) = cases.get_mut(remark.title.as_str())
+            {
+                case.stated_violations.push(&remark.text);
+            }
+        }
+
+        for (chat, seqs) in &bundle.chat_strays {
+            if let Some(case) = cases.get_mut(chat.as_str())
+                && bundle.layout() >= Layout::V7
+            {
+                let entries = seqs
+                    .iter()
+                    .filter_map(|seq| self.entries.by_seq.get(&Seq(*seq)));
+                case.strays.extend(entries);
+            }
+        }
     }
 
     fn mark_retracted(&mut self) {
@@ -477,6 +496,7 @@ impl<'b> Selection<'b> {
             .flat_map(|case| case.entries.iter().chain(&case.results))
             .chain(self.model_entries().flatten())
             .chain(&self.roles)
+            .chain(self.cases.iter().flat_map(|case| &case.strays))
             .map(|entry| entry.seq)
             .collect();
 
@@ -589,11 +609,18 @@ impl<'b> Case<'b> {
         own.or(self.folded.decision())?.get(field::PREDICTION)
     }
 
+    /// Returns whether the case had a decision or a call, and each of them is retracted.
+    pub(crate) fn has_only_retracted_uses(&self) -> bool {
+        self.records().any(Record::is_model_use)
+            && !self.unretracted_records().any(Record::is_model_use)
+    }
+
     /// Returns the newest decision, or else the first record.
     pub(crate) fn main_record(&self) -> Option<Record<'b>> {
         let newest = if self.layout < Layout::V3 {
             self.decisions().max_by_key(|record| record.occurred())
-        } else if self.is_retracted {
+        } else if self.is_retracted || (self.layout >= Layout::V7 && self.has_only_retracted_uses())
+        {
             // The retraction itself names no model, and has another date.
             self.records().filter(|record| record.is_model_use()).last()
         } else {

@@ -12,6 +12,7 @@ use candor_ledger::internal::expiry::{
     self, CACHED, Count, ExpiryRecord, REQUESTS, Totals, VIOLATION,
 };
 use candor_ledger::time::Micros;
+use candor_records::judge::expiry::Verdicts;
 use candor_records::judge::mandate::Rating;
 use candor_records::judge::settings::{Section, Settings};
 use candor_records::record::layout::Layout;
@@ -34,6 +35,8 @@ pub struct Expired {
     pub possible_violations: u64,
     /// For a period, the cases outside those that lacked evidence, and may have belonged to it.
     pub possible_gaps: u64,
+    /// The number of `cases` that only the judge of an earlier release has counted.
+    outdated: u64,
     /// Whether one of `violations` was surely in the scope.
     is_violated: bool,
     is_period: bool,
@@ -43,6 +46,7 @@ pub struct Expired {
 /// those count.
 pub(crate) fn is_about_expiry(entry: &Entry) -> bool {
     matches!(&entry.subject, Subject::Decision(id) if id == expiry::DECISION)
+        || Verdicts::of(entry).is_some()
         || Expired::separates_models(entry)
 }
 
@@ -83,26 +87,48 @@ impl Expired {
 
         let mut declared = BTreeMap::new();
         let mut separated_since = None;
+        let mut verdicts = Vec::new();
         for entry in entries {
             match ExpiryRecord::of(entry) {
                 Some(ExpiryRecord::Declaration(declaration)) if expired.is_period => {
-                    let mut counts = declaration.counts;
+                    let found = Verdicts::find(verdicts.iter().copied(), &declaration, entry.seq);
+                    let is_outdated = found.is_none() && layout >= Layout::V7;
+                    let mut counts = found.map_or(declaration.counts, |found| found.counts);
                     if separated_since.is_some() && separated_since < declaration.lists.first() {
                         counts.retain(|count| !is_of_other_model(count, scope));
                     }
-                    declared.insert(entry.seq, counts);
+                    declared.insert(entry.seq, (counts, is_outdated));
                 }
                 Some(ExpiryRecord::Removal(removal)) => {
                     expired.totals = removal.totals;
-                    for count in declared.remove(&removal.declaration).unwrap_or_default() {
+                    let (counts, is_outdated) =
+                        declared.remove(&removal.declaration).unwrap_or_default();
+                    let known = expired.cases;
+                    for count in counts {
                         expired.add(&count, scope, &period);
                     }
+                    if is_outdated {
+                        expired.outdated += expired.cases - known;
+                    }
+                }
+                None if layout >= Layout::V7 && Verdicts::of(entry).is_some() => {
+                    verdicts.push(entry);
                 }
                 None if layout >= Layout::V4 && Self::separates_models(entry) => {
                     separated_since.get_or_insert(entry.seq);
                 }
                 _ => {}
             }
+        }
+
+        // A removal's totals are by the judge of its declarations, which may have missed some.
+        let mut found = expired.violations + expired.possible_violations;
+        if !expired.is_period {
+            let verdicts = verdicts.into_iter().filter_map(Verdicts::of);
+            found = verdicts.map(|verdicts| verdicts.violations()).sum();
+        }
+        if layout >= Layout::V7 {
+            expired.totals.violations = found.max(expired.totals.violations);
         }
 
         // A case that is shown has not expired, but the person may have had others.
@@ -172,6 +198,12 @@ impl Expired {
                     "other expired {what} that may belong here: {count}"
                 ));
             }
+        }
+        if self.outdated > 0 {
+            parts.push(format!(
+                "cases that an earlier release has counted, whose rules missed some violations: {}",
+                self.outdated
+            ));
         }
         parts.join("; ")
     }

@@ -1,10 +1,13 @@
 //! Judges the cases of a report.
 
-use candor_ledger::entry::Subject;
+use std::collections::BTreeSet;
+
+use candor_ledger::entry::{Model, Subject};
 use candor_records::judge::findings::{Cause, Step};
 use candor_records::judge::mandate::{
-    Question, Rating, judge_under, rests_on_retraction, retracted_violations_under,
+    Question, Rating, rests_on_retraction, retracted_violations_under,
 };
+use candor_records::judge::strays::judge_with_strays;
 use candor_records::record::layout::Layout;
 
 use crate::cases::{Case, ModelName, Selection, approver_list};
@@ -18,15 +21,7 @@ pub(crate) fn judge_cases(mut selection: Selection<'_>, layout: Layout) -> Selec
     let approvers = approver_list(selection.bundle.approvers.as_ref());
 
     let withheld = &selection.bundle.withheld;
-    let models = withheld
-        .models
-        .iter()
-        .map(|subject| Subject::parse(subject))
-        .filter_map(|subject| match subject {
-            Ok(Subject::Model(model)) => Some(model),
-            _ => None,
-        });
-    let models: Vec<_> = models.collect();
+    let models = models_of(&withheld.models);
     let model_entries = selection.lifecycles.values().flatten();
     let model_steps: Vec<_> = model_entries.filter_map(|entry| Step::of(entry)).collect();
 
@@ -40,7 +35,9 @@ pub(crate) fn judge_cases(mut selection: Selection<'_>, layout: Layout) -> Selec
 
         let entries = &case.entries;
         let as_of = selection.as_of;
-        let mut judgement = judge_under(layout.judge(), entries, &approvals, &approvers, as_of);
+        let with_strays = (entries.as_slice(), case.strays.as_slice());
+        let mut judgement =
+            judge_with_strays(layout.judge(), with_strays, &approvals, &approvers, as_of);
 
         // The other answers could rest on the records that are left out.
         if withheld.cases.contains(case.id) {
@@ -48,6 +45,12 @@ pub(crate) fn judge_cases(mut selection: Selection<'_>, layout: Layout) -> Selec
             findings.retain(|finding| finding.question == Question::Approved);
         } else if !has_withheld_approval {
             case.review_state = Some(case.folded.review_state(&approvals));
+        }
+
+        // A decider who went against a review does not leave the figures by retracting the case.
+        let is_violation = !has_withheld_approval && judgement.rating() == Rating::No;
+        if layout >= Layout::V7 && is_violation && case.has_only_retracted_uses() {
+            case.is_retracted = false;
         }
 
         let is_judged = !has_withheld_approval && !judgement.findings.is_empty();
@@ -103,4 +106,14 @@ pub(crate) fn judge_cases(mut selection: Selection<'_>, layout: Layout) -> Selec
     });
     selection.totals = completeness::totals(&selection);
     selection
+}
+
+fn models_of(subjects: &BTreeSet<String>) -> Vec<Model> {
+    let models = subjects
+        .iter()
+        .filter_map(|subject| match Subject::parse(subject) {
+            Ok(Subject::Model(model)) => Some(model),
+            _ => None,
+        });
+    models.collect()
 }

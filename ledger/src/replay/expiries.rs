@@ -197,7 +197,7 @@ impl Replay<'_> {
     }
 }
 
-/// Returns a phrase such as "412 cases (3 violations) and 1 cached result, with 2000 entries".
+/// Returns a phrase such as "412 cases and 1 cached result, with 2000 entries".
 fn describe<'e>(expiries: impl Iterator<Item = &'e Expiry>) -> String {
     let totals = expiries.map(|expiry| expiry.declaration.totals());
     let totals = totals.fold(Totals::default(), Totals::plus);
@@ -205,9 +205,8 @@ fn describe<'e>(expiries: impl Iterator<Item = &'e Expiry>) -> String {
         format!("{number} {}", if number == 1 { one } else { several })
     };
     format!(
-        "{} ({}) and {}, with {}",
+        "{} and {}, with {}",
         count(totals.cases, "case", "cases"),
-        count(totals.violations, "violation", "violations"),
         count(totals.results, "cached result", "cached results"),
         count(totals.entries, "entry", "entries"),
     )

@@ -130,9 +130,7 @@ fn a_stub_is_tampering_unless_a_signed_removal_accounts_for_it() {
     let report = audit(&sample, &stubbed(&sample, &declared));
     assert_eq!(report.outcome, Outcome::Proved, "{:?}", report.findings);
     let caveats = report.caveats.join("\n");
-    assert!(
-        caveats.contains("expired: 1 case (0 violations) and 0 cached results, with 2 entries")
-    );
+    assert!(caveats.contains("expired: 1 case and 0 cached results, with 2 entries"));
     assert!(caveats.contains("only the operator's word"));
 
     // A stub's chain hash is bound to the declaration even if no entry follows it.

@@ -10,7 +10,7 @@ use candor_ledger::replay::{ReadEntry, RecordText, Replay};
 use candor_ledger::rules::{roles, settings};
 use candor_ledger::tree::NodeHash;
 use candor_ledger::verify::{Fault, Finding};
-use candor_records::judge::expiry::is_context;
+use candor_records::judge::expiry::{Verdicts, is_context};
 use candor_records::record::schema::RecordKind;
 
 use super::blocks::{Block, Blocks};
@@ -81,6 +81,16 @@ impl ExpiryAudit {
         read_page: impl FnMut(Seq) -> Result<Page, ReadError>,
     ) -> Result<(), ReadError> {
         self.removed = replay.expiries().to_vec();
+        for expiry in &mut self.removed {
+            let own = self
+                .pass
+                .context
+                .iter()
+                .filter(|entry| entry.tenant == expiry.tenant);
+            if let Some(verdicts) = Verdicts::find(own, &expiry.declaration, expiry.declared) {
+                expiry.declaration.counts = verdicts.counts;
+            }
+        }
         self.report_miscounted(replay);
 
         let mut named = std::mem::take(&mut self.pass).named;
@@ -181,5 +191,6 @@ impl ExpiryAudit {
 
 /// Spares most records the cost of becoming an [`Entry`].
 fn may_be_context(record: &RecordText<'_>) -> bool {
-    record.kind == RecordKind::Model || [roles::KIND, settings::KIND].contains(&record.kind)
+    record.kind == RecordKind::Model
+        || [roles::KIND, settings::KIND, Verdicts::KIND].contains(&record.kind)
 }

@@ -15,6 +15,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::expiry::{Count, Declared, ExpiredSet, Expiring, Stub};
 use candor_ledger::verify::Finding;
+use candor_records::judge::expiry::{Miscount, find_miscount};
 
 use crate::pages::{Lines, Page};
 
@@ -121,19 +122,16 @@ pub(crate) fn check_counts(
     counted: &[Entry],
     context: &[Entry],
 ) -> Option<Finding> {
-    let first_list = declared.declaration.lists.first()?;
     let context = context
         .iter()
         .filter(|entry| entry.tenant == declared.tenant);
-    let actual = candor_records::judge::expiry::count(context, first_list, counted);
-    let stated = &declared.declaration.counts;
-    if actual == *stated {
-        return None;
-    }
+    let declaration = (&declared.declaration, declared.seq);
+    let Miscount { stated, actual, .. } =
+        find_miscount(&context.collect::<Vec<_>>(), declaration, counted)?;
 
     let problem = "the declaration misstates the models, months or verdicts of what is to expire";
     let finding = Finding::tampered("expiry-counts-false", declared.seq, problem);
-    Some(finding.diff(list_others(&actual, stated), list_others(stated, &actual)))
+    Some(finding.diff(list_others(&actual, &stated), list_others(&stated, &actual)))
 }
 
 /// Lists those of `counts` that `common` lacks.

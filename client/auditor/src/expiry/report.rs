@@ -31,7 +31,14 @@ pub(crate) fn describe(expiries: &[Expiry]) -> Option<String> {
         Basis::Audit => "and that this audit still saw",
     };
     let entries = expiries.iter().map(|expiry| expiry.declaration.entries);
-    Some(format!("{} that expired {basis}", entries.sum::<u64>()))
+    let entries: u64 = entries.sum();
+    let totals = expiries.iter().map(|expiry| expiry.declaration.totals());
+    Some(match totals.map(|totals| totals.violations).sum::<u64>() {
+        0 => format!("{entries} that expired {basis}"),
+        violations => {
+            format!("{entries} that expired {basis} (cases with a violation: {violations})")
+        }
+    })
 }
 
 pub(crate) fn to_json(expiries: &[Expiry]) -> Value {

@@ -13,6 +13,7 @@ use candor_client::{Client, ErrorCode, Gap, Recorded, Search, Story};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::rules::ID_FIELDS;
+use candor_records::judge::mandate::Judgement;
 use candor_records::record::privacy::encode_name;
 use candor_records::record::schema::field::CANDOR_STRAY;
 use candor_records::record::view::Record;
@@ -67,7 +68,7 @@ struct Timeline {
     story: Story,
     transcript: Transcript,
     readers: Vec<Reader>,
-    has_mandate: bool,
+    judgement: Option<Judgement>,
 }
 
 /// The records that have an ID, newest first.
@@ -121,10 +122,14 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
             story,
             transcript,
             readers,
-            has_mandate,
+            judgement,
         } = timeline;
-        let rendered = (to_json(story)?, story.text_with(transcript, args.raw));
-        let (mut fields, timeline) = args.judge.add_to(story, *has_mandate, rendered);
+        let mut fields = to_json(story)?;
+        let mut timeline = story.text_with(transcript, args.raw);
+        if let Some((judgement, fields)) = judgement.as_ref().zip(fields.as_object_mut()) {
+            fields.insert("judgement".to_owned(), judgement.to_json());
+            timeline = format!("{timeline}\n{judgement}");
+        }
         text.push(timeline.trim_end_matches('\n'));
         add_readers(readers, &mut fields, &mut text);
         timelines_json.push(fields);
@@ -132,8 +137,8 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
 
     for stray in uncounted_strays(&timelines) {
         eprintln!(
-            "warning: no verdict counts the {} in entry {}, because it is outside its chat; if it \
-             matters, the console offers to file it there",
+            "warning: the {} in entry {} is outside its chat, so it can only worsen that verdict; if \
+             it matters, the console offers to file or dismiss it",
             stray.body.kind, stray.entry.seq
         );
     }
@@ -350,7 +355,7 @@ impl Arguments {
         };
         let readers = client.readers(&story.trail).await?;
         Ok(Some(Timeline {
-            has_mandate: crate::mandate::has_mandate(client, &story).await?,
+            judgement: self.judge.judge(client, &story).await?,
             story,
             transcript,
             readers,

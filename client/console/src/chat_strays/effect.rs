@@ -1,18 +1,17 @@
 //! Judges a chat with and without its strays.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use candor_client::internal::is_remark;
-use candor_ledger::entry::{Entry, tenant};
-use candor_ledger::ids::Seq;
+use candor_client::Client;
+use candor_ledger::entry::Entry;
 use candor_records::case::Case;
 use candor_records::judge::findings::violations;
-use candor_records::judge::mandate::{Judgement, Rating};
-use candor_records::record::schema::field;
-use candor_records::record::view::Record;
+use candor_records::judge::mandate::{ChatStrays, Judgement, Rating};
+use tokio::task::block_in_place;
 
 use super::Strays;
-use crate::governance::Judge;
+use crate::governance::{Judge, WorseningStrays};
 use crate::replica::Snapshot;
 
 /// The chats that are read at once.
@@ -26,7 +25,7 @@ pub(crate) struct Effect {
     pub(crate) unfiled: Vec<Entry>,
     /// Those that are filed in this one.
     pub(crate) filed: Vec<Entry>,
-    /// The verdict as it stands, and as it would be if the strays had joined the chat.
+    /// The verdict on its own entries, and as it would be if the strays had joined the chat.
     pub(crate) before: Rating,
     pub(crate) after: Rating,
     /// The violations that only the strays show.
@@ -42,9 +41,25 @@ impl Effect {
         }
         self.before != self.after || !self.violations.is_empty()
     }
+
+    /// Returns the strays, if they make the verdict worse.
+    pub(crate) fn worsening(&self) -> Option<(String, Vec<Entry>)> {
+        let strays = || self.unfiled.iter().chain(&self.filed).cloned().collect();
+        (self.matters() && self.after > self.before).then(|| (self.chat.clone(), strays()))
+    }
 }
 
 impl Strays {
+    /// Returns the strays that make any chat's verdict worse.
+    fn worsening(&self, snapshot: &Snapshot, judge: &Judge) -> anyhow::Result<WorseningStrays> {
+        let chats = self.by_chat().into_keys().map(str::to_owned).collect();
+        let mut found = WorseningStrays::new();
+        self.judge(snapshot, judge, &chats, |effect| {
+            found.extend(effect.worsening());
+        })?;
+        Ok(found)
+    }
+
     /// Calls `visit` for each of these chats that has a stray review or outcome.
     pub(crate) fn judge(
         &self,
@@ -86,36 +101,24 @@ impl Strays {
                 .collect::<Vec<_>>()
         };
 
-        let mut unfiled = Vec::new();
-        let mut filed = Vec::new();
-        let mut copies = BTreeSet::new();
+        let mut records = Vec::new();
         for id in strays {
-            let filings: Vec<_> = self
-                .chats_of(id)
-                .iter()
-                .flat_map(|chat| records_of(chat))
-                .collect();
-            for stray in records_of(id).into_iter().filter(|record| {
-                is_remark(&record.body.kind) && !is_about_another(*record, entries)
-            }) {
-                match filings.iter().find(|copy| is_copy_of(**copy, stray)) {
-                    None => unfiled.push(stray.entry.clone()),
-                    Some(copy) if entries.iter().any(|entry| entry.seq == copy.entry.seq) => {
-                        filed.push(stray.entry.clone());
-                        copies.insert(copy.entry.seq);
-                    }
-                    Some(_) => {}
-                }
-            }
+            let others = self.chats_of(id).iter().filter(|other| *other != chat);
+            let filings: Vec<_> = others.flat_map(|other| records_of(other)).collect();
+            let is_filed_elsewhere =
+                |stray| filings.iter().any(|copy| ChatStrays::is_copy(*copy, stray));
+            let own = records_of(id).into_iter();
+            records.extend(own.filter(|stray| !is_filed_elsewhere(*stray)));
         }
-        if unfiled.is_empty() && filed.is_empty() {
-            return None;
-        }
-        unfiled.sort_by_key(|entry| entry.seq);
+
+        let own = Vec::from_iter(entries);
+        let strays = ChatStrays::new(&own, records.iter().map(|record| record.entry));
+        strays.newest()?;
 
         let before = judge.verdict(&Case::new(entries));
-        let originals = entries.iter().filter(|entry| !copies.contains(&entry.seq));
-        let after = judge.verdict(&Case::new(originals.chain(&filed).chain(&unfiled)));
+        let after = judge.verdict_if_joined(&strays);
+        let unfiled = strays.unfiled.into_iter().cloned().collect();
+        let filed = strays.filed.into_iter().cloned().collect();
         Some(Effect {
             chat: chat.to_owned(),
             entries: entries.clone(),
@@ -139,33 +142,6 @@ pub(super) fn read_cases(
         .collect()
 }
 
-/// Whether a stray names somebody, and the chat only others. Pseudonyms under different keys cannot
-/// be compared.
-fn is_about_another(stray: Record<'_>, chat: &[Entry]) -> bool {
-    let named = tenant::persons(stray.entry);
-    let mut with_persons = chat
-        .iter()
-        .filter(|entry| !tenant::persons(entry).is_empty())
-        .peekable();
-    let is_of_another = |entry: &Entry| {
-        tenant::key_id(entry) == tenant::key_id(stray.entry)
-            && tenant::persons(entry)
-                .iter()
-                .all(|person| !named.contains(person))
-    };
-    !named.is_empty() && with_persons.peek().is_some() && with_persons.all(is_of_another)
-}
-
-/// Any writer can claim to file a stray, so the copy must say the same.
-fn is_copy_of(copy: Record<'_>, stray: Record<'_>) -> bool {
-    let judged = ["action", "harm", "prediction", "truth"];
-    copy.get(field::CANDOR_STRAY).map(Seq) == Some(stray.entry.seq)
-        && copy.body.kind == stray.body.kind
-        && judged
-            .iter()
-            .all(|name| copy.field(name) == stray.field(name))
-}
-
 fn new_violations(before: &Judgement, after: &Judgement) -> Vec<String> {
     let known: BTreeSet<_> = violations(before).map(|finding| &finding.reason).collect();
     let mut reasons: Vec<_> = violations(after)
@@ -174,4 +150,17 @@ fn new_violations(before: &Judgement, after: &Judgement) -> Vec<String> {
     reasons.retain(|reason| !known.contains(reason));
     reasons.dedup();
     reasons
+}
+
+impl Judge {
+    /// Makes further verdicts count the strays as of a snapshot.
+    pub(crate) async fn count_strays(
+        &mut self,
+        snapshot: &Snapshot,
+        client: &Client,
+    ) -> anyhow::Result<()> {
+        let strays = Strays::load(snapshot, client).await?;
+        self.strays = Arc::new(block_in_place(|| strays.worsening(snapshot, self))?);
+        Ok(())
+    }
 }

@@ -1,8 +1,8 @@
 //! Raises a finding on each chat whose verdict a stray would change, and on each orphan.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use candor_client::Client;
 use candor_ledger::entry::Entry;
 use candor_records::case::Case;
 use candor_records::case::review::ReviewAction;
@@ -13,16 +13,21 @@ use candor_records::record::view::{Record, seconds};
 use candor_records::value::label::Label;
 use tokio::task::block_in_place;
 
+use super::Monitor;
 use super::cases::OPEN_MAX;
 use super::store::{DETAILS_MAX, Facts};
-use super::{Monitor, with_closing_steps};
 use crate::chat_strays::Strays;
 use crate::chat_strays::effect::Effect;
 use crate::chat_strays::orphans::{self, Orphan};
-use crate::governance::Judge;
+use crate::governance::{Judge, WorseningStrays};
 use crate::replica::Snapshot;
 
 impl Monitor {
+    /// Returns the strays that made a verdict worse at the last search.
+    pub(crate) fn strays(&self) -> Arc<WorseningStrays> {
+        Arc::clone(&self.strays.lock())
+    }
+
     /// Raises or clears the findings that new entries may have changed. `known` is the list as of
     /// the last call; without it, all strays are judged.
     pub(super) async fn judge_strays(
@@ -50,8 +55,14 @@ impl Monitor {
         };
 
         let mut found = Vec::new();
-        let add = |effect: Effect| found.extend(facts(&effect).map(|facts| (facts, effect.after)));
+        let mut worsening = WorseningStrays::clone(&self.strays());
+        worsening.retain(|chat, _| !chats.contains(chat));
+        let add = |effect: Effect| {
+            found.extend(facts(&effect).map(|facts| (facts, effect.after)));
+            worsening.extend(effect.worsening());
+        };
         block_in_place(|| strays.judge(snapshot, judge, &chats, add))?;
+        *self.strays.lock() = Arc::new(worsening);
 
         let ids = &strays.orphan_ids() & &chats;
         let orphans = block_in_place(|| orphans::read(snapshot, ids))?;
@@ -125,32 +136,6 @@ fn is_stop(record: Record<'_>) -> bool {
     ReviewAction::from_record(record) == Some(ReviewAction::Stop)
 }
 
-/// Returns a warning for whoever lists verdicts, if a stray would change any.
-pub(crate) async fn stray_warning(
-    snapshot: &Snapshot,
-    client: &Client,
-    judge: &Judge,
-) -> anyhow::Result<Option<String>> {
-    let strays = Strays::load(snapshot, client).await?;
-    let chats = strays.by_chat().into_keys().map(str::to_owned).collect();
-    let found = block_in_place(|| stray_findings(&strays, snapshot, judge, &chats))?;
-    if found.is_empty() {
-        return Ok(None);
-    }
-
-    let found = with_closing_steps(found, snapshot, &judge.models.approvals)?;
-    let open = found
-        .iter()
-        .filter(|(_, closing)| closing.is_none())
-        .count();
-    Ok((open > 0).then(|| {
-        format!(
-            "these answers do not count the reviews and outcomes that are outside their chats, \
-             which matters for {open}; `candor findings list` names the chats"
-        )
-    }))
-}
-
 fn facts(effect: &Effect) -> Option<Facts> {
     if !effect.matters() {
         return None;
@@ -172,11 +157,15 @@ fn facts(effect: &Effect) -> Option<Facts> {
     let Effect { before, after, .. } = effect;
     let summary = if effect.unfiled.is_empty() {
         format!(
-            "{what} was filed in a chat too late to count. In its place, it would make the verdict “{after}”."
+            "{what} was filed in a chat too late to count there. In its own place, it makes the verdict “{after}”."
         )
     } else if before == after {
         format!(
             "{what} is recorded outside its chat, and shows a violation that the verdict lacks."
+        )
+    } else if after > before {
+        format!(
+            "{what} is recorded outside its chat, and changes the verdict from “{before}” to “{after}”."
         )
     } else {
         format!(

@@ -44,14 +44,14 @@ pub(crate) mod strays;
 mod tests;
 
 use crate::chat_strays::Strays;
-use crate::governance::{Judge, Summaries, approvers};
+use crate::governance::{Judge, Summaries, WorseningStrays, approvers};
 use crate::monitoring::Selection;
 use crate::monitoring::saved::{AnalysisResult, SavedAnalysis};
 use crate::replica::Replica;
 use crate::retention::early;
 use crate::retention::minimums::Minimums;
 use crate::sql::Engine;
-pub(crate) use chat_strays::{orphan_facts, stray_findings, stray_incidents, stray_warning};
+pub(crate) use chat_strays::{orphan_facts, stray_findings, stray_incidents};
 pub(crate) use delivery::DeliveryProgress;
 use failed_tests::FailedTests;
 pub(crate) use failures::{early_erasure_facts, early_erasures, failures_within, record_failure};
@@ -85,6 +85,8 @@ pub(crate) struct Monitor {
     pub(crate) listener: OnceLock<String>,
     settings: Mutex<Arc<AlertSettings>>,
     store: Mutex<FindingStore>,
+    /// As of the last search.
+    strays: Mutex<Arc<WorseningStrays>>,
     /// Serializes the searches of cases.
     search: tokio::sync::Mutex<SearchState>,
     /// Of the processes that share a directory, only the one with this lock stores and sends. It
@@ -159,6 +161,7 @@ impl Monitor {
             listener: OnceLock::new(),
             settings: Mutex::new(Arc::new(settings)),
             store: Mutex::new(store),
+            strays: Mutex::default(),
             search: tokio::sync::Mutex::default(),
             lock: OnceLock::new(),
             last_write: Mutex::new(Instant::now()),

@@ -8,6 +8,7 @@ use candor_records::case::Case;
 use candor_records::case::review::Review;
 use candor_records::judge::mandate::{Approvals, Judgement, Need, Question, Rating, Requirement};
 use candor_records::record::schema::{RecordKind, field};
+use candor_records::record::view::Record;
 use candor_records::record::view::SHIPPING_ALLOWANCE;
 use serde::{Deserialize, Serialize};
 
@@ -85,8 +86,10 @@ impl CaseResults {
         approvals: &Approvals,
         judgement: Option<&Judgement>,
     ) -> Self {
-        let reviews = case
-            .reviews()
+        // A stray or an orphan is a review of nothing, and its copy in a chat must count once.
+        let has_use = case.records().any(Record::is_model_use);
+        let reviews = if has_use { case.reviews() } else { Vec::new() };
+        let reviews = reviews
             .iter()
             .map(|review| (review.record.entry.seq.0, StoredReview::new(review)))
             .collect();

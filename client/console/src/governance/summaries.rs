@@ -8,12 +8,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use candor_records::case::Case;
 use candor_records::judge::mandate::{Question, Rating};
 use candor_records::record::view::Revision;
 use serde::{Deserialize, Serialize};
 use tokio::task::{block_in_place, yield_now};
 
-use super::{AnswerSet, Judge, Tally};
+use super::{AnswerSet, Judge, Summary, Tally};
 use crate::replica::Snapshot;
 use crate::replica::derived::segment_file_name;
 use crate::replica::outline::Span;
@@ -325,6 +326,11 @@ impl Verdicts<'_> {
             }
         }
 
+        for (own, worse) in self.chats_with_strays(period)? {
+            *changes.entry(own.answers).or_insert(0) -= 1;
+            *changes.entry(worse.answers).or_insert(0) += 1;
+        }
+
         let mut tally = Tally::default();
         for (answers, cases) in changes {
             let cases = u64::try_from(cases).map_err(|_| {
@@ -372,6 +378,14 @@ impl Verdicts<'_> {
             }
         }
 
+        for (own, worse) in self.chats_with_strays(period)? {
+            if worse.answers.has(question, answer) && !worse.answers.is_trial() {
+                records.insert(own.record.0);
+            } else {
+                records.remove(&own.record.0);
+            }
+        }
+
         if records.is_empty() {
             return Ok("SELECT decision FROM entries WHERE FALSE".to_owned());
         }
@@ -384,6 +398,38 @@ impl Verdicts<'_> {
         Ok(format!(
             "SELECT decision FROM entries WHERE seq IN ({seqs})"
         ))
+    }
+
+    /// Returns the stored answers about each chat of a period that has strays, and those with them.
+    fn chats_with_strays(&self, period: Span) -> anyhow::Result<Vec<(Summary, Summary)>> {
+        let mut answers = Vec::new();
+        if self.judge.strays.is_empty() {
+            return Ok(answers);
+        }
+
+        let ids = self.judge.strays.keys().cloned().collect();
+        let chats = Vec::from_iter(self.snapshot.cases(ids, u64::MAX)?);
+        for chat in self.snapshot.read_cases(&chats) {
+            let (id, entries) = chat?;
+            let case = Case::new(&entries);
+            let mut occurred = None;
+            for record in case.records().filter(|record| record.is_model_use()) {
+                Span::include(&mut occurred, record.occurred().0);
+            }
+
+            if occurred.is_none_or(|span| span.overlaps(period))
+                && let Some(own) = self.judge.judge_case(&case, self.judge.as_of)
+            {
+                let worse = self
+                    .judge
+                    .verdict_with_strays(id, &Vec::from_iter(&entries));
+                answers.push((
+                    Summary::from_judgement(&own),
+                    Summary::from_judgement(&worse),
+                ));
+            }
+        }
+        Ok(answers)
     }
 
     /// Returns the segments that may have rows in a period, each with its header.

@@ -1,4 +1,4 @@
-//! Follows the records that repeat a decision or another observer's call, and marks their segments.
+//! Follows the records that repeat a decision, a stray or another observer's call, and marks their segments.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use candor_ledger::entry::Entry;
 use candor_records::case::copies::CopyFinder;
 use candor_records::record::action::Observer;
-use candor_records::record::schema::RecordKind;
+use candor_records::record::schema::{RecordKind, field};
 use candor_records::record::view::Record;
 use datafusion::arrow::array::Array as _;
 
@@ -51,6 +51,10 @@ impl Copies {
                 let compute = || repeats::changes_by(part, from, snapshot, &mut streams);
                 changes.extend(part.derive("repeats", &snapshot.first.0, compute)?);
             }
+            if part.outline.may_have_kind(&[RecordKind::Review.name()]) {
+                let filings = part.derive("filings", &(), || filings_in(part, from))?;
+                changes.extend(filings.into_iter().map(|seq| (seq, true)));
+            }
             if !part.outline.may_have_kind(&KINDS) {
                 continue;
             }
@@ -94,6 +98,30 @@ impl Copies {
             copies => Arc::new(part.with_copies(copies.cloned().unwrap_or_default())),
         }
     }
+}
+
+/// Returns a part's reviews from `from` on that repeat a stray in its chat.
+fn filings_in(part: &Segment, from: u64) -> anyhow::Result<Vec<u64>> {
+    let rows = part.read_with_retracted(&["kind"])?;
+    let kinds = rows.texts("kind");
+    let mut seqs = Vec::new();
+    for (row, seq) in rows.seqs().iter().enumerate() {
+        if *seq >= from && kinds.get(row) == Some(RecordKind::Review.name()) {
+            seqs.push(*seq);
+        }
+    }
+
+    let mut filings = Vec::new();
+    for line in part.lines_at(&seqs)?.texts("line").values() {
+        // Searching is much faster than parsing.
+        if line.contains(field::CANDOR_STRAY.name()) {
+            let entry = Entry::parse(line.as_bytes())?;
+            if Record::of(&entry).is_some_and(|record| record.has(field::CANDOR_STRAY)) {
+                filings.push(entry.seq.0);
+            }
+        }
+    }
+    Ok(filings)
 }
 
 /// Whether a part's entries from `from` on have a call that MCP, a span or a callback observed.

@@ -6,8 +6,9 @@ use std::ops::Range;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::expiry::{self, Accounting, Declared, ExpiredSet, Expiry};
+use candor_records::judge::expiry::Verdicts;
 
-/// The derived file with the [concerned](Accounting::concerns) lines among the pruned entries.
+/// The derived file with the [concerned](Expiries::concerns) lines among the pruned entries.
 pub(super) const PRUNED_FILE: &str = "pruned-expiries";
 
 /// The expiries of all tenants that the replica shows. It is empty until one of them uses expiry.
@@ -16,7 +17,9 @@ pub(crate) struct Expiries {
     pub(crate) accounting: Accounting,
     /// The version of the ledger's rules.
     pub(crate) rules: u32,
-    /// Oldest first.
+    /// The records of [`Verdicts`] whose declarations have no removal yet.
+    verdicts: Vec<Entry>,
+    /// Oldest first. Each has the counts of its verdicts, if it has any.
     pub(crate) removed: Vec<Expiry>,
     pub(crate) positions: ExpiredSet,
     /// The position of each removal, by that of its declaration.
@@ -58,8 +61,16 @@ impl Expiries {
         open.filter(move |declared| declared.tenant == tenant)
     }
 
-    /// Takes the next entry that [concerns](Accounting::concerns) the accounting.
+    pub(super) fn concerns(entry: &Entry) -> bool {
+        Accounting::concerns(entry) || Verdicts::of(entry).is_some()
+    }
+
+    /// Takes the next entry that [concerns](Self::concerns) it.
     pub(super) fn push(&mut self, entry: &Entry) {
+        if entry.subject == Verdicts::subject() {
+            return self.verdicts.push(entry.clone());
+        }
+
         match &entry.body {
             Body::Genesis(genesis) => self.rules = genesis.rules,
             Body::Rules(change) => self.rules = change.rules,
@@ -72,7 +83,8 @@ impl Expiries {
         let before = may_fail.then(|| self.accounting.clone());
         match self.accounting.push(entry) {
             Ok(step) => {
-                if let Some((expiry, positions)) = step.removed {
+                if let Some((mut expiry, positions)) = step.removed {
+                    self.apply_verdicts(&mut expiry);
                     self.positions.insert(expiry.declared, &positions);
                     self.removals.insert(expiry.declared, expiry.removed);
                     self.removed.push(expiry);
@@ -84,6 +96,18 @@ impl Expiries {
                     self.accounting = before;
                 }
             }
+        }
+    }
+
+    fn apply_verdicts(&mut self, expiry: &mut Expiry) {
+        let own = self
+            .verdicts
+            .iter()
+            .filter(|entry| entry.tenant == expiry.tenant);
+        if let Some(found) = Verdicts::find(own, &expiry.declaration, expiry.declared) {
+            self.verdicts
+                .retain(|entry| Verdicts::of(entry).as_ref() != Some(&found));
+            expiry.declaration.counts = found.counts;
         }
     }
 }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use candor_client::{Follower, RangeItem};
 use candor_ledger::entry::{Entry, Op};
 use candor_ledger::ids::Seq;
-use candor_ledger::internal::expiry::{self, Accounting};
+use candor_ledger::internal::expiry;
 use candor_ledger::rules::settings;
 use candor_ledger::tree::Frontier;
+use candor_records::judge::expiry::Verdicts;
 use candor_records::judge::settings::Retention;
 use tokio::task::block_in_place;
 
@@ -78,7 +79,8 @@ fn is_in_use(snapshot: &Snapshot) -> bool {
 /// Returns the lines of a part, of whatever tenant, that the accounting needs.
 fn concerned_lines(part: &Segment) -> anyhow::Result<Vec<(u64, String)>> {
     let is_op = |op: &str| op == Op::LedgerGenesis.as_str() || op == Op::LedgerRules.as_str();
-    let is_kind = |kind: &str| kind == settings::KIND || expiry::is_kind(kind);
+    let is_kind =
+        |kind: &str| [settings::KIND, Verdicts::KIND].contains(&kind) || expiry::is_kind(kind);
     if !part.outline.may_have("op", is_op) && !part.outline.may_have("kind", is_kind) {
         return Ok(Vec::new());
     }
@@ -118,7 +120,7 @@ async fn pruned_lines(
     while let Some(page) = pages.page().await? {
         for item in &page {
             if let RangeItem::Entry(line) = item
-                && Accounting::concerns(&Entry::parse(line)?)
+                && Expiries::concerns(&Entry::parse(line)?)
             {
                 lines.push((seq, std::str::from_utf8(line)?.to_owned()));
             }

@@ -16,6 +16,7 @@ use candor_ledger::internal::expiry::{self, ExpiryRecord};
 use candor_ledger::policy::Policy;
 use candor_ledger::rules::{roles, settings};
 use candor_ledger::tree::leaf_hash;
+use candor_records::judge::expiry::Verdicts;
 use candor_records::judge::findings::UNVERSIONED;
 use candor_report::case_file::CaseTally;
 use candor_report::{Bundle, Completeness, ENTRIES_MAX, Expired, ModelName, Outline, Scope, Span};
@@ -23,6 +24,7 @@ use candor_report::{Bundle, Completeness, ENTRIES_MAX, Expired, ModelName, Outli
 use super::proof::ProofBasis;
 use super::receipt::anchor_options;
 use super::{Disclosure, ReportArgs, concurrently, person};
+use crate::governance::WorseningStrays;
 use crate::sql::Tables;
 
 /// Entries that are at most this far apart share one proof. The hashes between them take about as
@@ -45,6 +47,7 @@ pub(super) struct Assembler<'a> {
     /// The IDs of the cases to start from. The proof may add others.
     pub(super) ids: &'a [String],
     pub(super) approvers: &'a [String],
+    pub(super) strays: &'a WorseningStrays,
     /// The sums of the case file, if the cases are only its examples.
     pub(super) tally: Option<&'a CaseTally>,
 }
@@ -62,6 +65,7 @@ impl Assembler<'_> {
             let expiries = expiry_records(self.client, self.scope, basis.last).await?;
             wanted.extend(expiries.iter().map(|entry| entry.seq));
         }
+        wanted.extend(expiry_verdicts(self.client, self.scope, basis.last).await?);
         if self.scope.is_period() && self.scope.model.is_some() {
             wanted.extend(separating_setting(self.client, basis.last).await?);
         }
@@ -100,6 +104,7 @@ impl Assembler<'_> {
             if is_settled {
                 let models = &outline.models | &outline.interpreted_models;
                 wanted = self.model_entries(&models, &mut bundle).await?;
+                wanted.extend(self.link_strays(&cases, basis.last, &mut bundle));
                 has_models = true;
             }
         };
@@ -113,6 +118,32 @@ impl Assembler<'_> {
         self.attach_outside_proofs(&mut bundle, &basis, &included)
             .await?;
         Ok(Some((bundle, outline)))
+    }
+
+    /// Names the strays of these chats in the bundle, and returns their entries.
+    fn link_strays(&self, cases: &[String], last: Seq, bundle: &mut Bundle) -> Vec<Seq> {
+        // The verdicts must be those of the case file, which judges each case alone.
+        if self.tally.is_some() {
+            return Vec::new();
+        }
+
+        for id in cases
+            .iter()
+            .filter(|id| !bundle.withheld.cases.contains(*id))
+        {
+            if let Some(strays) = self.strays.get(id) {
+                let seqs = strays.iter().map(|stray| stray.seq.0);
+                let seqs = seqs.filter(|seq| *seq <= last.0).collect();
+                bundle.chat_strays.insert(id.clone(), seqs);
+            }
+        }
+        bundle
+            .chat_strays
+            .values()
+            .flatten()
+            .copied()
+            .map(Seq)
+            .collect()
     }
 
     pub(super) fn empty_bundle(&self, basis: &ProofBasis) -> Bundle {
@@ -391,6 +422,30 @@ async fn separating_setting(client: &Client, last: Seq) -> anyhow::Result<Option
         .map(|event| &event.entry)
         .find(|entry| entry.seq <= last && Expired::separates_models(entry));
     Ok(first.map(|entry| entry.seq))
+}
+
+/// Returns the records with the verdicts of a period's expired cases. For a person, one with any
+/// violation is enough to show that theirs may have expired.
+async fn expiry_verdicts(client: &Client, scope: &Scope, last: Seq) -> anyhow::Result<Vec<Seq>> {
+    if scope.case.is_some() {
+        return Ok(Vec::new());
+    }
+    let trail = read_trail(client, &Verdicts::subject()).await?;
+    let events = trail.iter().flat_map(|trail| &trail.entries);
+    let mut entries = events
+        .map(|event| &event.entry)
+        .filter(|entry| entry.seq <= last);
+
+    if scope.is_period() {
+        let since = Expired::declared_since(scope);
+        let needed = entries.filter(|entry| entry.time >= since && Verdicts::of(entry).is_some());
+        return Ok(needed.map(|entry| entry.seq).collect());
+    }
+    let has_violation =
+        |entry: &&Entry| Verdicts::of(entry).is_some_and(|found| found.violations() > 0);
+    Ok(Vec::from_iter(
+        entries.find(has_violation).map(|entry| entry.seq),
+    ))
 }
 
 /// Returns the records up to `last` that say what has expired of a scope: the newest removal, and

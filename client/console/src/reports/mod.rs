@@ -452,7 +452,8 @@ impl ReportArgs {
 
         let scope = self.filter.report_scope();
         let tables = self.filter.tables(sources).await?;
-        let judge = Judge::load(snapshot, sources.folder)?;
+        let mut judge = Judge::load(snapshot, sources.folder)?;
+        Box::pin(judge.count_strays(snapshot, sources.client)).await?;
         let issuer = issuer::describe(client, settings, candor_runtime::now()).await?;
         let mut events = PeriodEvents {
             client,
@@ -586,6 +587,7 @@ impl ReportArgs {
             args: self,
             ids: &[],
             approvers: &events.judge.approvers,
+            strays: &events.judge.strays,
             tally: None,
         };
         let Some(CaseOutput { file, progress }) = output else {

@@ -397,3 +397,37 @@ fn only_expired_cases_of_a_reports_months_and_model_limit_the_evidence_for_a_law
         }
     });
 }
+
+#[test]
+fn a_report_tests_the_fairness_of_its_own_period() {
+    with_ledger(async |ledger| {
+        let analysis =
+            json!({"name": "by-region", "positive": ["approved"], "attribute": "region"});
+        ledger.set("fairness", 1, &json!({"analysis": [analysis]}));
+        for (month, approved_in_the_south) in [("2025-02", 100), ("2025-03", 10)] {
+            for (region, approved) in [("north", 100), ("south", approved_in_the_south)] {
+                for at in 0..110 {
+                    ledger.add(json!({
+                        "id": format!("{month}-{region}-{at}"), "model": "m", "model_version": "1", "region": region,
+                        "prediction": if at < approved { "approved" } else { "declined" },
+                        "occurred": format!("{month}-10T12:00:00Z"),
+                    }));
+                }
+            }
+        }
+
+        let replica = ledger.replica().await;
+        for (month, is_unfair) in [("2025-02", false), ("2025-03", true)] {
+            let mut args = ReportArgs::default();
+            args.filter.since = Some(format!("{month}-01"));
+            args.filter.until = Some(format!("{month}-28"));
+            let page = ledger.report(&replica, args).await.html;
+            assert_contains(&page, "In this period");
+            assert_eq!(
+                page.contains("A test of fairness failed."),
+                is_unfair,
+                "{month}"
+            );
+        }
+    });
+}

@@ -14,8 +14,9 @@ use candor_ledger::internal::expiry::{
 };
 use candor_ledger::rules::erasure_request::{KIND, is_request};
 use candor_ledger::rules::{
-    Admin, Change, EraseValue, Item, Operation, Outcome, RULES_V5, Request,
+    AddRecord, Admin, Change, EraseValue, Item, Operation, Outcome, RULES_V5, Request,
 };
+use candor_records::judge::expiry::Verdicts;
 use candor_test_support::mock::{TENANT, lock};
 use candor_test_support::sample::request_id;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
@@ -122,6 +123,18 @@ impl Recorder for Ledger {
 
     async fn record(&self, record: &ExpiryRecord) -> anyhow::Result<Seq> {
         self.admit(record)
+    }
+
+    async fn record_verdicts(&self, verdicts: &Verdicts) -> anyhow::Result<()> {
+        let record = AddRecord {
+            subject: Verdicts::subject(),
+            kind: Verdicts::KIND.to_owned(),
+            schema: format!("{}/1", Verdicts::KIND),
+            record: verdicts.to_object(),
+            content: BTreeMap::new(),
+        };
+        self.request(TENANT, "dpo", Operation::AddRecord(Box::new(record)));
+        Ok(())
     }
 
     /// Reports all requests as copied, and copies none.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::json;
 
 mod access;
+mod agreement;
 mod browser;
 mod case_rows;
 mod input;

@@ -216,7 +216,11 @@ async fn show(call: ApiCall, query: CaseQuery) -> Result<Case, Problem> {
         other_cases: other_cases(&call.client, &set, &story.trail).await?,
         on_hold: story.trail.hold().is_some(),
         summary: CaseSummary::new(&story.case(), &story.approvals()),
-        judgement: story.judge(&query.approvers()).to_json(),
+        judgement: call
+            .client
+            .judge(&story, &query.approvers())
+            .await?
+            .to_json(),
         records: Record::from_entries(&call.client, &entries).await?,
         erased: erased_contents(&story.trail),
         models: Record::from_entries(&call.client, &models).await?,

@@ -18,7 +18,8 @@ use crate::record::batch_read::{Access, Wanted};
 use crate::record::search::NextPage;
 use crate::request::record::Search;
 
-/// The newest reviews, and the newest outcomes, that every verb compares with a session's digest.
+/// The newest outcomes that every verb compares with a session's digest. It compares all reviews,
+/// which are far fewer, since one of them may be a stop.
 const QUICK_SCAN_LEN: usize = 1_000;
 
 /// Most chats are newer than the first few of those.
@@ -40,7 +41,7 @@ pub(crate) struct Sessions<'s> {
     pub(crate) may_read: bool,
     /// Whether they are read in any case, because they also lead to decisions.
     pub(crate) reads_all: bool,
-    /// Whether to go on beyond the newest reviews and outcomes.
+    /// Whether to go on beyond the newest outcomes.
     pub(crate) is_thorough: bool,
 }
 
@@ -50,8 +51,8 @@ struct Scan {
     keys: BTreeSet<String>,
     ids: BTreeSet<String>,
     since: Micros,
-    /// The searches that have further pages.
-    pending: Vec<NextPage>,
+    /// The searches that have further pages, each with its kind.
+    pending: Vec<(RecordKind, NextPage)>,
 }
 
 impl Sessions<'_> {
@@ -84,7 +85,12 @@ impl Scan {
             kind: Some(kind.to_string()),
             ..Search::default()
         };
-        let first_page = |kind| NextPage::new([search(kind)]).with_page_size(FIRST_PAGE_SIZE);
+        let first_page = |kind| {
+            (
+                kind,
+                NextPage::new([search(kind)]).with_page_size(FIRST_PAGE_SIZE),
+            )
+        };
         let mut scan = Self {
             keys: BTreeSet::new(),
             ids: BTreeSet::new(),
@@ -129,12 +135,12 @@ impl Scan {
         Ok(())
     }
 
-    /// Compares about `len` further records of each kind.
+    /// Compares the further reviews, and about `len` further outcomes.
     async fn advance(&mut self, client: &Client, len: usize) -> Result<(), Error> {
-        for first in std::mem::take(&mut self.pending) {
+        for (kind, first) in std::mem::take(&mut self.pending) {
             let mut next = Some(first);
             let mut count = 0;
-            while count < len
+            while (count < len || kind == RecordKind::Review)
                 && !self.keys.is_empty()
                 && let Some(cursor) = next.take()
             {
@@ -151,7 +157,7 @@ impl Scan {
                     next = page.next;
                 }
             }
-            self.pending.extend(next);
+            self.pending.extend(next.map(|next| (kind, next)));
         }
         Ok(())
     }

@@ -41,6 +41,13 @@ const USES: [RecordKind; 2] = [RecordKind::Decision, RecordKind::Inference];
 type Chats = BTreeMap<String, BTreeSet<String>>;
 
 impl Client {
+    /// Returns the searches for the records that were added under an ID, and have joined a chat.
+    pub(crate) fn typed_id_searches(&self, id: &str) -> Vec<Search> {
+        let keys = self.typed_id_keys(id);
+        let search = |key: &String| by_trace(search_names::reference(key));
+        keys.iter().map(search).collect()
+    }
+
     /// Whether the token may search records. Asking first keeps a denial out of the access trail.
     pub(crate) async fn may_search(&self) -> Result<bool, Error> {
         let rights = ["read", "audit", "entries"];
@@ -274,13 +281,7 @@ async fn follow_earlier_copies(
         .iter()
         .filter_map(|record| typed_id(record))
         .collect();
-    let first_page = |id: &String| {
-        let keys = client.typed_id_keys(id);
-        NextPage::new(
-            keys.iter()
-                .map(|key| by_trace(search_names::reference(key))),
-        )
-    };
+    let first_page = |id: &String| NextPage::new(client.typed_id_searches(id));
     let pages = client
         .start_pages(ids.iter().map(first_page).collect(), JOINED_PAGE_SIZE)
         .await?;

@@ -4,5 +4,6 @@ pub mod expiry;
 pub mod findings;
 pub mod mandate;
 pub mod settings;
+pub mod strays;
 pub mod summary;
 pub mod timeline;

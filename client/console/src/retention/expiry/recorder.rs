@@ -9,6 +9,7 @@ use candor_client::{ChangeOptions, Client, ErrorCode, StoredHead, WaitFor};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::internal::expiry::ExpiryRecord;
 use candor_ledger::policy::Policy;
+use candor_records::judge::expiry::Verdicts;
 use candor_runtime::now;
 
 /// The leader reads all entries of an expiry before it answers.
@@ -31,6 +32,8 @@ pub(crate) trait Recorder: Sync {
 
     /// Returns the entry of a record as soon as it is committed.
     async fn record(&self, record: &ExpiryRecord) -> anyhow::Result<Seq>;
+
+    async fn record_verdicts(&self, verdicts: &Verdicts) -> anyhow::Result<()>;
 
     /// Copies the erasure requests that name their targets openly, and returns their positions.
     async fn hash_requests(&self) -> anyhow::Result<BTreeSet<Seq>>;
@@ -65,6 +68,13 @@ impl Recorder for Cluster<'_> {
 
     async fn record(&self, record: &ExpiryRecord) -> anyhow::Result<Seq> {
         Ok(self.client.record_expiry(record, OPTIONS).await?.seq())
+    }
+
+    async fn record_verdicts(&self, verdicts: &Verdicts) -> anyhow::Result<()> {
+        self.client
+            .record_expiry_verdicts(verdicts, OPTIONS)
+            .await?;
+        Ok(())
     }
 
     async fn hash_requests(&self) -> anyhow::Result<BTreeSet<Seq>> {

@@ -6,7 +6,7 @@ use candor_client::Client;
 use candor_client::internal::ClientExt as _;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
-use candor_ledger::internal::expiry::{DELAY_DAYS, Obstacle, RetentionPolicy};
+use candor_ledger::internal::expiry::{DELAY_DAYS, Obstacle, RetentionPolicy, VIOLATION};
 
 use crate::counts::pluralize;
 use crate::replica::Snapshot;
@@ -111,7 +111,9 @@ pub(crate) fn totals(snapshot: &Snapshot) -> String {
     if totals.entries == 0 {
         return "Nothing has expired.".to_owned();
     }
-    let violations = pluralize(totals.violations, "violation");
+    let counts = counts(snapshot).into_iter();
+    let violations = counts.filter(|([.., verdict], _)| *verdict == VIOLATION);
+    let violations = pluralize(violations.map(|(_, cases)| cases).sum::<u64>(), "violation");
     format!(
         "Expired so far: {}, with {violations}.",
         super::describe(totals)

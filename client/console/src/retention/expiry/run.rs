@@ -13,7 +13,7 @@ use candor_ledger::internal::expiry::{
 };
 use candor_ledger::internal::record_problem;
 use candor_ledger::rules::{erasure_request, roles, settings};
-use candor_records::judge::expiry::{count, is_context};
+use candor_records::judge::expiry::{Verdicts, count, find_miscount, is_context};
 use candor_records::record::schema::RecordKind;
 use candor_runtime::now;
 use tokio::task::block_in_place;
@@ -263,10 +263,9 @@ impl Run<'_> {
                 Ok(())
             })?;
 
-            let declaration = &declared.declaration;
-            let first_list = declaration.lists.first().unwrap_or(declared.seq);
             self.extend_context(snapshot)?;
-            if count(&self.context, first_list, &counted) != declaration.counts {
+            let context = Vec::from_iter(&self.context);
+            if find_miscount(&context, (&declared.declaration, declared.seq), &counted).is_some() {
                 let seq = declared.seq;
                 tracing::warn!(
                     "entry {seq} declares an expiry with false counts, so it is ignored"
@@ -327,7 +326,14 @@ impl Run<'_> {
 
             totals = removal.totals;
             removed.push(declared.positions());
-            self.outcome.removed = self.outcome.removed.plus(declared.declaration.totals());
+
+            let mut own = declared.declaration.totals();
+            if let Some(verdicts) =
+                Verdicts::find(&self.context, &declared.declaration, declared.seq)
+            {
+                own.violations = verdicts.violations();
+            }
+            self.outcome.removed = self.outcome.removed.plus(own);
         }
         Ok(())
     }
@@ -444,9 +450,14 @@ impl Run<'_> {
         let snapshot = self.catch_up().await?;
         block_in_place(|| self.extend_context(&snapshot))?;
         let counts = block_in_place(|| count(&self.context, first_list, &counted));
+        let verdicts = block_in_place(|| Verdicts::count(&self.context, first_list, &counted));
+        self.recorder.record_verdicts(&verdicts).await?;
 
         let declaration = entries.declaration(lists, binding.revision, rule.as_deref(), counts);
-        let totals = declaration.totals();
+        let totals = Totals {
+            violations: verdicts.violations(),
+            ..declaration.totals()
+        };
         self.record(&ExpiryRecord::Declaration(declaration)).await?;
         self.outcome.declared = self.outcome.declared.plus(totals);
         Ok(())
@@ -494,7 +505,9 @@ impl Run<'_> {
             }
             let counts = count(&self.context, Seq(u64::MAX), &counted);
             let draft = entries.declaration(lists, 1 << 32, batch.rule.as_deref(), counts);
-            let Some(problem) = record_problem(&draft.to_object()) else {
+            let verdicts = Verdicts::count(&self.context, Seq(1 << 48), &counted);
+            let records = [draft.to_object(), verdicts.to_object()];
+            let Some(problem) = records.iter().find_map(record_problem) else {
                 return Ok((entries, counted));
             };
 
@@ -518,7 +531,12 @@ impl Run<'_> {
     }
 
     fn extend_context(&mut self, snapshot: &Snapshot) -> anyhow::Result<()> {
-        let kinds = [RecordKind::Model.name(), roles::KIND, settings::KIND];
+        let kinds = [
+            RecordKind::Model.name(),
+            roles::KIND,
+            settings::KIND,
+            Verdicts::KIND,
+        ];
         for part in snapshot.parts() {
             if part.seqs.end <= self.context_end || !part.outline.may_have_kind(&kinds) {
                 continue;

@@ -76,7 +76,10 @@ impl Console {
         judge: &Judge,
         mut ids: HashSet<String>,
     ) -> anyhow::Result<CaseRows> {
+        // No stored verdict counts a stray.
+        let chats: Vec<_> = ids.extract_if(|id| judge.strays.contains_key(id)).collect();
         let mut rows = self.stored_case_rows(snapshot, judge, &mut ids).await?;
+        ids.extend(chats);
 
         let add = |id: &str, entries: &[&Entry], judgement: Judgement| {
             let case = Case::new(entries.iter().copied());

@@ -194,7 +194,8 @@ impl CaseSelection {
             Self::with_verdict(console, frame, verdict).await?
         } else {
             let view = console.view().await?;
-            let judge = Judge::load(&view.snapshot, &console.folder)?;
+            let mut judge = Judge::load(&view.snapshot, &console.folder)?;
+            judge.strays = console.monitor.strays();
             Self::new(view, judge, "TRUE".to_owned())
         };
 

@@ -199,7 +199,8 @@ impl Console {
         // Taking the view under the lock keeps it from being older than the summaries.
         let mut summaries = self.engine.summaries.lock().await;
         let view = self.view().await?;
-        let judge = Judge::load(&view.snapshot, &self.folder)?;
+        let mut judge = Judge::load(&view.snapshot, &self.folder)?;
+        judge.strays = self.monitor.strays();
         let verdicts = summaries.update(&judge, &view.snapshot).await?;
         let selected = block_in_place(|| select(&verdicts))?;
         Ok((view, judge, selected))

@@ -32,6 +32,7 @@ mod preview;
 mod reading;
 mod reference;
 mod requirements;
+mod strays;
 #[cfg(test)]
 mod tests;
 mod tools;
@@ -54,6 +55,7 @@ use outcome_map::OutcomeMap;
 pub use preview::Preview;
 pub use reference::{Histogram, Limit, Reference, Tail};
 pub use requirements::{Requirement, ReviewState};
+pub use strays::ChatStrays;
 use tools::Tools;
 pub use tools::is_alias_of;
 pub use vocabulary::{Meaning, Vocabulary, word_of_act};

@@ -273,13 +273,15 @@ impl Count {
         [&self.model, &self.month, &self.verdict].map(String::as_str)
     }
 
-    fn to_value(&self) -> Value {
+    /// Returns the form that a record has.
+    pub fn to_value(&self) -> Value {
         let mut items = Vec::from(self.key().map(Value::from));
         items.push(Value::number(self.subjects));
         items.into()
     }
 
-    fn read(value: &Value) -> Option<Self> {
+    /// Reads [`Self::to_value`]. Returns `None` for an invalid count.
+    pub fn read(value: &Value) -> Option<Self> {
         let [model, month, verdict, subjects] = value.as_array()? else {
             return None;
         };

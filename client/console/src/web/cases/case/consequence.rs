@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use candor_client::Story;
 use candor_client::internal::StoryExt as _;
 use candor_ledger::canonical::Object;
-use candor_ledger::entry::{Body, Entry, RecordAdd};
+use candor_ledger::entry::{Body, Entry, RecordAdd, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::ObjectExt as _;
@@ -14,9 +14,10 @@ use candor_ledger::time::Micros;
 use candor_records::case::Case;
 use candor_records::case::review::ReviewAction;
 use candor_records::judge::findings::violations;
-use candor_records::judge::mandate::{Approvals, Finding, Judgement, Rating, judge};
+use candor_records::judge::mandate::{Approvals, Finding, Judgement, Rating};
+use candor_records::judge::strays::judge_with_strays;
 use candor_records::record::schema::{RecordKind, field};
-use candor_records::record::view::Record;
+use candor_records::record::view::{Record, Revision};
 use candor_runtime::now;
 
 use crate::governance::Judge;
@@ -26,6 +27,7 @@ use crate::web::Console;
 /// A case, with everything that its verdict depends on.
 pub(in crate::web::cases) struct CaseJudge<'s> {
     entries: Vec<&'s Entry>,
+    strays: Vec<Entry>,
     approvals: Cow<'s, Approvals>,
     approvers: Vec<String>,
     /// The newest entry that the verdict depends on, and the time of the case's checkpoint.
@@ -52,8 +54,13 @@ impl<'s> CaseJudge<'s> {
         let own = story.trail.entries.iter().map(|event| event.entry.seq);
         let models = story.models.iter().map(|event| event.entry.seq);
         let checkpoint = story.trail.checkpoint.as_ref();
+        let strays = match &story.trail.subject {
+            Subject::Decision(id) => console.monitor.strays().get(id).cloned(),
+            _ => None,
+        };
         Ok(Self {
             entries: story.entries(),
+            strays: strays.unwrap_or_default(),
             approvals: Cow::Owned(approvals),
             approvers: console.approvers()?,
             newest: own.chain(models).max().unwrap_or_default(),
@@ -71,6 +78,7 @@ impl<'s> CaseJudge<'s> {
     ) -> Self {
         Self {
             entries: entries.to_vec(),
+            strays: Vec::new(),
             approvals: Cow::Borrowed(&judge.models.approvals),
             approvers: judge.approvers.clone(),
             newest: Seq(snapshot.checkpoint.size().0),
@@ -148,7 +156,14 @@ impl<'s> CaseJudge<'s> {
     }
 
     fn judge(&self, entries: &[&Entry], as_of: Micros) -> Judgement {
-        judge(entries, &self.approvals, &self.approvers, as_of)
+        let entries = (entries, &Vec::from_iter(&self.strays)[..]);
+        judge_with_strays(
+            Revision::default(),
+            entries,
+            &self.approvals,
+            &self.approvers,
+            as_of,
+        )
     }
 
     /// Returns a review's entry, after every entry that the verdict depends on.

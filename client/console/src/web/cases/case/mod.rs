@@ -92,7 +92,9 @@ async fn fetch_story(
         "These are the tenant's roles, not a case. Ledger entries lists their records.".to_owned()
     } else if settings::is_subject(&subject) {
         "These are the tenant's settings, not a case. The page Settings shows them.".to_owned()
-    } else if expiry::is_subject(&subject) {
+    } else if expiry::is_subject(&subject)
+        || subject == candor_records::judge::expiry::Verdicts::subject()
+    {
         "These are the tenant's expiries, not a case. The page Retention shows them.".to_owned()
     } else {
         let story = match trails {

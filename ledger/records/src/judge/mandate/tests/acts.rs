@@ -8,6 +8,7 @@ use super::both_errors::{decision, outcome, review, under, verdict};
 use super::oversight::statement;
 use super::*;
 use crate::judge::findings::violations;
+use crate::judge::strays::judge_with_strays;
 
 fn tool(name: &str) -> Value {
     json!({"kind": "tool", "by": "service", "tool": name})
@@ -300,4 +301,36 @@ fn a_decider_clears_no_violation_by_retracting_the_review_or_the_act() {
     let own = json!({"kind": kind, "by": "service", "retracted_entries": [2], "candor_live": true});
     let unexplained = verdict(&json!({}), &[case[0], case[1], &outcome("wire_out"), &own]);
     assert!(unexplained.needs_a_person(), "{unexplained}");
+}
+
+#[test]
+fn a_chat_is_never_better_than_with_its_stray_until_that_is_dismissed() {
+    let chat = json!({"kind": "inference", "by": "service", "model": "m", "model_version": "1", "person": "ann"});
+    let stop = review("anna", "stop", None);
+    let dismissal = |by: &str| json!({"kind": "finding_step", "by": by, "finding": "f1", "finding_kind": "gap", "step": "resolve", "basis": "upto2"});
+    let governed = |stray: &Value, later: &[&Value]| {
+        let all = under(&json!({}), &[&[&chat, stray, &tool("pay")], later].concat());
+        let mut approvals = Approvals::default();
+        approvals.add(&all[0]);
+
+        let (strays, own): (Vec<_>, Vec<_>) = all[1..].iter().partition(|entry| entry.seq.0 == 2);
+        let approvers = ["risk".to_owned()];
+        judge_with_strays(
+            Revision::V7,
+            (&own, &strays),
+            &approvals,
+            &approvers,
+            Micros(0),
+        )
+        .governed()
+    };
+
+    assert_eq!(governed(&stop, &[]), No);
+    assert_eq!(governed(&with(&stop, json!({"person": "bo"})), &[]), Yes);
+    assert_eq!(governed(&stop, &[&dismissal("service")]), No);
+    assert_eq!(governed(&stop, &[&dismissal("officer")]), Yes);
+    assert_eq!(
+        governed(&stop, &[&with(&stop, json!({"candor_stray": 2}))]),
+        No
+    );
 }

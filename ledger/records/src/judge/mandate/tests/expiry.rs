@@ -1,9 +1,12 @@
 //! The counts of expiring cases, and the settings as the ledger reads them.
 
-use candor_ledger::internal::expiry::{ExpiryRecord, Facts, RetentionPolicy, to_request};
+use candor_ledger::internal::expiry::{
+    Declaration, ExpiryRecord, Facts, Positions, RetentionPolicy, to_request,
+};
 
+use super::both_errors::{decision, review, under};
 use super::*;
-use crate::judge::expiry::{count, is_context};
+use crate::judge::expiry::{Verdicts, count, find_miscount, is_context};
 use crate::judge::settings::{self, Retention};
 
 /// Returns the entry of a record under another subject, at the time of `like`.
@@ -120,4 +123,53 @@ fn the_ledger_applies_the_retention_settings_that_a_console_saves() {
 
     // The ledger does not normalise, so such a minimum would protect nothing from expiry.
     assert!(read(json!({"rule": [rule("Mode\u{300}le")]})).is_err());
+}
+
+#[test]
+fn the_verdicts_before_a_declaration_are_todays_and_a_checker_compares_both() {
+    let paid = json!({"kind": "tool", "by": "service", "tool": "pay"});
+    let overridden = review("anna", "override", Some("deny"));
+    let all = under(&json!({}), &[&decision("pay"), &overridden, &paid]);
+    let (approval, case) = all.split_at(1);
+
+    let mut lists = Positions::default();
+    lists.push(Seq(10));
+    let declaration = Declaration {
+        lists,
+        revision: 1,
+        rule: None,
+        entries: 3,
+        digest: [0; 32],
+        floor_ms: 0,
+        counts: count(approval, Seq(10), case),
+    };
+    let honest = Verdicts::count(approval, Seq(10), case);
+    assert_eq!(
+        (declaration.totals().violations, honest.violations()),
+        (0, 1)
+    );
+
+    let recorded = |verdicts: &Verdicts| {
+        let fields = crate::value::json::from_canonical(&verdicts.to_object()).into();
+        moved(&all[0], 11, Verdicts::subject(), Verdicts::KIND, &fields)
+    };
+    let is_refused = |verdicts: &Verdicts| {
+        let context = [&approval[0], &recorded(verdicts)];
+        find_miscount(&context, (&declaration, Seq(12)), case).is_some()
+    };
+    assert!(!is_refused(&honest));
+
+    let mut false_counts = honest.clone();
+    false_counts.counts[0].verdict = "yes".to_owned();
+    assert!(is_refused(&false_counts));
+    false_counts.judge += 1;
+    assert!(!is_refused(&false_counts), "a later judge may differ");
+
+    let mut elsewhere = honest.clone();
+    elsewhere.counts[0].month = "2020-01".to_owned();
+    let find = |verdicts| Verdicts::find([&recorded(verdicts)], &declaration, Seq(12));
+    assert_eq!(
+        [find(&honest), find(&elsewhere)],
+        [Some(honest.clone()), None]
+    );
 }
