@@ -27,12 +27,14 @@ use crate::verify::lookup::VerifiedLookup;
 use crate::verify::{change, lookup};
 
 pub(crate) mod answers;
+mod bars;
 mod batch;
 mod call_record;
 pub(crate) mod compute;
 mod convert;
 pub(crate) mod export;
 pub(crate) mod flight;
+mod identity;
 mod link;
 pub(crate) mod models;
 pub(crate) mod outputs;
@@ -41,7 +43,9 @@ pub(crate) mod recipients;
 mod related;
 pub(crate) mod revocation;
 mod send;
-mod store;
+mod spread;
+mod status;
+pub(crate) mod store;
 pub(crate) mod words;
 
 use convert::semantic_to_wire;

@@ -48,6 +48,7 @@ mod issued;
 mod owned;
 mod recovery;
 pub mod replay;
+mod revocation;
 pub mod rules;
 mod search_names;
 #[cfg(feature = "sign")]

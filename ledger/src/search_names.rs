@@ -1,19 +1,19 @@
 //! Further names under which nodes list an entry in [`Index::Trace`](crate::rules::Index::Trace):
-//! its time, its other IDs, its cached result, and the records that it says were read. Unlike those
+//! its time, its other IDs, its cached result or request, and the records that it says were read. Unlike those
 //! of [`names`](crate::rules::names), they are in no auditor's state. Unstable.
 
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
 use candor_verify::canonical::{Object, Value};
-use candor_verify::digest::sha256_parts;
+use candor_verify::digest::{TaggedDigest, sha256_parts};
 use candor_verify::entry::{Body, Entry};
 use candor_verify::ids::Seq;
 use candor_verify::internal::name_problem;
 use candor_verify::time::Micros;
 
-use crate::batch_read;
 use crate::rules::ID_FIELDS;
+use crate::{batch_read, revocation};
 
 /// A permanent field whose name ends so holds an ID, also if it is a custom one.
 const ID_SUFFIX: &str = "_id";
@@ -28,9 +28,10 @@ const OTHER_ID_FIELDS: [&str; 7] = [
     "user_pseudonym",
 ];
 
-/// The fields by which a record names a cached result.
-const RESULT_FIELDS: [&str; 3] = [
+/// The fields by which a record names a cached result, or its request.
+const RESULT_FIELDS: [&str; 4] = [
     "candor_earlier_fingerprint",
+    "candor_request",
     "fingerprint",
     "semantic_group",
 ];
@@ -68,6 +69,12 @@ pub fn of(entry: &Entry) -> Vec<String> {
             .iter()
             .filter_map(|field| add.record.get(field)?.as_str());
         names.extend(results.map(reference));
+    }
+
+    if let Body::Write(write) = &entry.body
+        && let Some(request) = revocation::request_of(&write.fields)
+    {
+        names.push(reference(&TaggedDigest::sha3(request.0).to_string()));
     }
 
     names.extend(batch_read::positions(entry).into_iter().map(read_near));

@@ -1,18 +1,19 @@
 //! The records that Candor keeps about its own work. They are in the ledger, but they are no cases.
 
 use candor_ledger::entry::{Entry, tenant};
-use candor_ledger::internal::{expiry, issued};
+use candor_ledger::internal::{expiry, issued, revocation};
 use candor_ledger::rules::{roles, settings};
 use candor_records::judge::expiry::Verdicts;
 use candor_records::record::view::Record;
 
-const KINDS: [&str; 19] = [
+const KINDS: [&str; 20] = [
     expiry::CONFIRMATION_KIND,
     expiry::DECLARATION_KIND,
     expiry::LIST_KIND,
     expiry::REMOVAL_KIND,
     Verdicts::KIND,
     issued::KIND,
+    revocation::KIND,
     roles::KIND,
     settings::KIND,
     tenant::KIND,

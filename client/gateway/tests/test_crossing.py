@@ -792,7 +792,9 @@ class Strays(WithModel):
             ledger.client.add(chat, {"action": "sent"}, kind="outcome")
 
         self.assertEqual(self.reported(), {chats[0], chats[1]})
-        self.assertIn("Governed? No", ledger.attempt("verify", "period.html").stdout)
+        verdict = ledger.attempt("verify", "period.html").stdout
+        self.assertIn("Governed? No", verdict)
+        self.assertNotIn("outside the report's scope", verdict)
         verdicts = [ledger.api(f"cases/{chat}").json()["judgement"] for chat in chats]
         self.assertEqual([verdict["governed"] for verdict in verdicts], ["no", "no", "yes"])
         log = (ledger.folder / "log").read_text

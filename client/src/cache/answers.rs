@@ -2,20 +2,20 @@
 //!
 //! A provider's response has a new ID and time whenever it is computed, so one wrong answer becomes a
 //! new output after each time to live. Outputs are therefore compared by their words, which are read
-//! from the copies that the calls have kept.
+//! from the copies that the calls have kept, or else by the IDs of their answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::Entry;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::batch_read::RECORDS_MAX;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
-use candor_records::transcript::{Content, response_words, role};
+use candor_records::transcript::role;
 
 use super::recipients::{Delivery, DeliveryKind, Output};
+use super::words::{KeyedRequest, digest_words};
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::batch_read::{Access, Wanted};
@@ -26,13 +26,25 @@ type Digest = [u8; 32];
 pub struct Answers {
     /// As [`Client::recipients`] lists them. The words of a revoked output count as revoked everywhere.
     pub deliveries: Vec<Delivery>,
-    /// See [`crate::Revocations::is_of_gateway`].
-    pub is_of_gateway: bool,
     fingerprint: Fingerprint,
+    /// The results that have the answer of this one, unless their words are known to differ.
+    related: BTreeSet<Fingerprint>,
     /// Whether related prompts have answers that agree in meaning, whatever their words.
     is_semantic: bool,
-    /// The digests of the words of the outputs that could be read.
+    /// For each output and fresh answer, the digest of its words or else the ID of its answer.
     words: BTreeMap<Output, Digest>,
+}
+
+impl Client {
+    /// Lists every call with the request of a cached result, oldest first: under any credential,
+    /// whatever it was told, and with the [related](crate::Revocations::related) results. Reading
+    /// the outputs and the persons' IDs is recorded in the ledger.
+    ///
+    /// # Errors
+    /// [`Error::Field`] if the fingerprint has no result, or is `result-only`. See [`Error`] for the rest.
+    pub async fn recipients(&self, fingerprint: Fingerprint) -> Result<Vec<Delivery>, Error> {
+        Ok(Answers::read(self, fingerprint).await?.deliveries)
+    }
 }
 
 impl Answers {
@@ -45,16 +57,48 @@ impl Answers {
         let found = client.find_recipients(fingerprint).await?;
         let mut answers = Self {
             deliveries: found.deliveries,
-            is_of_gateway: found.is_of_gateway,
             fingerprint,
+            related: found.related,
             is_semantic: found.is_semantic,
             words: BTreeMap::new(),
         };
-        if answers.outputs().len() > 1 {
+        if answers.replies().len() > 1 {
             answers.words = read_words(client, &found.copies).await?;
-            answers.spread_revocations();
         }
+
+        let ids = answers.compare_by_ids(client, &found.requests);
+        let mut barred = BTreeSet::new();
+        for (id, words) in ids {
+            if !barred.contains(&words) && !client.standing_bars(id).await?.is_empty() {
+                barred.insert(words);
+            }
+        }
+        answers.spread_revocations(barred);
         Ok(answers)
+    }
+
+    /// Tells the outputs that could not be read by their answers' IDs. Returns every known ID, with
+    /// what stands for its words.
+    fn compare_by_ids(
+        &mut self,
+        client: &Client,
+        requests: &BTreeSet<KeyedRequest>,
+    ) -> BTreeMap<Fingerprint, Digest> {
+        let mut ids = BTreeMap::new();
+        for words in self.words.values() {
+            let answers = requests
+                .iter()
+                .filter_map(|request| request.answer(client, *words));
+            ids.extend(answers.map(|id| (id, *words)));
+        }
+
+        for delivery in &self.deliveries {
+            if let Some((reply, id)) = delivery.reply().zip(delivery.answer) {
+                let words = *ids.entry(id).or_insert(id.0);
+                self.words.entry(reply).or_insert(words);
+            }
+        }
+        ids
     }
 
     /// Returns the first delivery of each different answer under the request's own fingerprint.
@@ -76,7 +120,7 @@ impl Answers {
     pub fn recipients_of(&self, output: Digest) -> Vec<Delivery> {
         let outputs = self.same_as(output);
         let has_got = |delivery: &&Delivery| {
-            let output = delivery.output();
+            let output = delivery.reply();
             output.is_some_and(|output| outputs.contains(&output))
         };
         self.deliveries.iter().filter(has_got).cloned().collect()
@@ -84,7 +128,7 @@ impl Answers {
 
     /// Returns a warning if [`Self::recipients_of`] may lack calls.
     pub fn warning(&self, output: Digest) -> Option<String> {
-        let mut others = &self.outputs() - &self.same_as(output);
+        let mut others = &self.replies() - &self.same_as(output);
         if self.words.contains_key(&(self.fingerprint, output)) {
             others.retain(|other| !self.words.contains_key(other));
         }
@@ -98,9 +142,8 @@ impl Answers {
         })
     }
 
-    fn outputs(&self) -> BTreeSet<Output> {
-        let outputs = self.deliveries.iter().filter_map(Delivery::output);
-        outputs.collect()
+    fn replies(&self) -> BTreeSet<Output> {
+        self.deliveries.iter().filter_map(Delivery::reply).collect()
     }
 
     fn same_as(&self, output: Digest) -> BTreeSet<Output> {
@@ -123,7 +166,9 @@ impl Answers {
     /// Returns the outputs that a revocation of this one reaches, or would have reached before it
     /// was replaced.
     fn reached_by_revoking(&self, output: Digest) -> BTreeSet<Output> {
-        let is_write = |delivery: &&Delivery| delivery.kind == DeliveryKind::Computed;
+        let is_write = |delivery: &&Delivery| {
+            delivery.kind == DeliveryKind::Computed && self.related.contains(&delivery.fingerprint)
+        };
         let writes: Vec<_> = self.deliveries.iter().filter(is_write).collect();
         let is_own = |write: &&Delivery| write.output() == Some((self.fingerprint, output));
         let first = writes.iter().position(is_own).unwrap_or_default();
@@ -150,14 +195,14 @@ impl Answers {
             .collect()
     }
 
-    fn spread_revocations(&mut self) {
-        let words_of = |delivery: &Delivery| self.words.get(&delivery.output()?).copied();
+    fn spread_revocations(&mut self, mut barred: BTreeSet<Digest>) {
+        let words_of = |delivery: &Delivery| self.words.get(&delivery.reply()?).copied();
         let is_revoked = |delivery: &&Delivery| delivery.is_revoked;
         let revoked = self.deliveries.iter().filter(is_revoked);
-        let revoked: BTreeSet<_> = revoked.filter_map(words_of).collect();
+        barred.extend(revoked.filter_map(words_of));
 
         for delivery in &mut self.deliveries {
-            delivery.is_revoked |= words_of(delivery).is_some_and(|words| revoked.contains(&words));
+            delivery.is_revoked |= words_of(delivery).is_some_and(|words| barred.contains(&words));
         }
     }
 }
@@ -198,22 +243,12 @@ async fn read_words(
     Ok(words)
 }
 
-/// A stream and a whole response are laid out differently, so white space does not count.
-fn digest_words(media_type: &str, bytes: &[u8]) -> Digest {
-    let content = Content::new(role::ANSWER, media_type, bytes);
-    let words = response_words::of(bytes).or_else(|| content.spoken_text());
-    match words {
-        Some(words) => sha3_256(words.split_whitespace().collect::<String>().as_bytes()),
-        None => sha3_256(bytes),
-    }
-}
-
 /// Returns the headings and rows of a list of recipients. The last column says which answer each got.
 pub fn recipient_rows(deliveries: &[Delivery]) -> ([&'static str; 13], Vec<[String; 13]>) {
     let row = |delivery: &Delivery| {
         let answer = match delivery.output_hash {
+            _ if delivery.is_revoked => "revoked",
             None => "fresh",
-            Some(_) if delivery.is_revoked => "revoked",
             Some(_) => "cached",
         };
         extended(delivery.to_row(), &answer.to_owned())

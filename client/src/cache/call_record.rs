@@ -13,6 +13,7 @@ use candor_records::record::schema::{
 use candor_records::transcript::role;
 use serde_json::{Value, json};
 
+use super::words::AnswerIds;
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::compute::ComputeOptions;
@@ -26,6 +27,7 @@ pub(super) struct CallRecord {
     case: String,
     person: Option<String>,
     fields: RecordFields,
+    request: FingerprintFields,
     served_from: ServedFrom,
 }
 
@@ -74,6 +76,7 @@ impl CallRecord {
             case,
             person: options.person.clone(),
             fields,
+            request: request.fields.clone(),
             served_from: match request.semantic {
                 Some(_) => ServedFrom::Semantic,
                 None => ServedFrom::Exact,
@@ -93,6 +96,12 @@ impl CallRecord {
     ) -> Result<(), Error> {
         let fingerprint = TaggedDigest::sha3(answer.fingerprint.0).to_string();
         let mut fields = self.fields.clone().with(field::FINGERPRINT, fingerprint);
+
+        if let Some(ids) = AnswerIds::of(client, &self.request, &answer.media_type, &answer.value)?
+        {
+            fields.set(field::CANDOR_REQUEST, ids.request);
+            fields.set(field::CANDOR_ANSWER, ids.answer);
+        }
 
         let mut tokens_field = field::TOKENS;
         if let AnswerSource::Cache(provenance) = &answer.source {

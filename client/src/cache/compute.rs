@@ -31,7 +31,8 @@ tokio::task_local! {
     static COMPUTING: Vec<Fingerprint>;
 }
 
-/// If a leader fails, the calls that waited for it choose one more.
+/// The leaders whose outputs a call waits for and then does not find. A leader that fails does not
+/// count: the calls that waited for it choose another.
 const WAITS_MAX: u32 = 2;
 
 /// The times that an output is offered, if each winner of a race has ended before it is read.
@@ -167,6 +168,9 @@ impl Client {
             return Ok(Begun::Answered(Box::new(call.record(answer).await?)));
         }
         call.started = Instant::now();
+        if let Some(flight) = &mut call.flight {
+            flight.ending = Ending::Failed;
+        }
         Ok(Begun::Missed(call))
     }
 

@@ -42,9 +42,11 @@ struct State {
 /// What a leader leaves to the calls that waited.
 #[derive(Clone, Default)]
 pub(super) enum Ending {
-    /// They look again, because its output is cached, or it has failed.
+    /// They look again, because its output may be cached.
     #[default]
     LookAgain,
+    /// It has no output, so one of them takes its place.
+    Failed,
     /// Its output must not be served, so each of them computes its own.
     Barred,
     /// Its output could not be recorded.
@@ -117,6 +119,7 @@ impl Flight {
             self.ending = state.ending.clone();
             self.waits_left = match self.ending {
                 Ending::Barred => 0,
+                Ending::Failed => self.waits_left,
                 _ => self.waits_left.saturating_sub(1),
             };
         }
@@ -194,6 +197,20 @@ mod tests {
 
         drop(late);
         assert!(locked(&flights.0).is_empty());
+    }
+
+    #[test]
+    fn calls_go_on_sharing_a_computation_however_many_leaders_fail() {
+        let flights = Flights::default();
+        let mut patient = join(&flights, 1);
+        for _ in 0..5 {
+            let mut leader = join(&flights, 1);
+            assert!(leader.take_turn());
+            assert!(!patient.take_turn());
+            leader.ending = Ending::Failed;
+            drop(leader);
+            assert_eq!(patient.wait().now_or_never(), Some(()));
+        }
     }
 
     #[test]

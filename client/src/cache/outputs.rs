@@ -1,5 +1,7 @@
 //! Finds the output that a call got, among those of its request.
 
+use std::collections::BTreeSet;
+
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
@@ -64,5 +66,35 @@ pub fn output_in(entry: &Entry) -> Option<[u8; 32]> {
         Body::Write(write) => Some(write.output_hash),
         Body::ReadHit(hit) => Some(hit.output_hash),
         _ => None,
+    }
+}
+
+impl Client {
+    /// Returns the cached outputs that the calls of a case got, oldest first. Each has the entry of
+    /// its first call, and the fingerprint and hash that [`Client::revoke`] takes.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    #[compiled_once]
+    pub async fn cached_outputs(
+        &self,
+        case: &Subject,
+    ) -> Result<Vec<(Seq, Fingerprint, [u8; 32])>, Error> {
+        let mut entries = Vec::new();
+        for member in self.cases_of(case).await?.members() {
+            entries.extend(self.find_all(&by_decision(member.id.clone())).await?);
+        }
+        entries.sort_by_key(|found| found.entry.seq);
+
+        let mut outputs = Vec::new();
+        let mut seen = BTreeSet::new();
+        for found in entries {
+            if let Some((result, Some(hash))) = output_of(self, &found.entry).await?
+                && seen.insert((result, hash))
+            {
+                outputs.push((found.entry.seq, result, hash));
+            }
+        }
+        Ok(outputs)
     }
 }

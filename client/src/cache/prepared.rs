@@ -9,6 +9,7 @@ use candor_ledger::internal::FieldErrorExt as _;
 use candor_proto::audit_v1::ResultState;
 use candor_proto::cache_v1 as wire;
 
+use super::words::{answer_ids, as_trace, is_of_call};
 use crate::error::Error;
 use crate::request::item::{OutputForm, SetItem};
 use crate::request::privacy::TenantKey;
@@ -45,12 +46,27 @@ pub(super) struct Alias {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum AliasKind {
-    /// Only its revocation bars the output.
+    /// An answer's ID, or another prompt's result. Only its revocation bars the output.
     Guard,
-    /// A guard under an earlier tenant key.
-    EarlierGuard,
+    /// A form of the same request. Its revocation bars every output, unless a record says which
+    /// words are meant.
+    Form,
+    /// Such a form under an earlier tenant key.
+    EarlierForm,
+    /// An earlier output with the same words. Only its revocation bars the output.
+    SameWords,
     /// The same output in a form, under the earlier key at this position or under the current one.
     Output(Option<usize>, OutputForm),
+}
+
+impl Alias {
+    pub(super) fn is_form(&self) -> bool {
+        matches!(self.kind, AliasKind::Form | AliasKind::EarlierForm)
+    }
+
+    pub(super) fn is_output(&self) -> bool {
+        matches!(self.kind, AliasKind::Output(..))
+    }
 }
 
 impl PreparedSet {
@@ -94,27 +110,32 @@ impl PreparedSet {
         form: OutputForm,
         has_result_service: bool,
     ) -> Result<Self, FieldError> {
-        let guard = |fingerprint, output| Alias {
+        let mut plain = plain;
+        let mut guards = Vec::new();
+        if has_result_service {
+            guards = answer_ids(inner.tenant_key.as_deref(), &plain)?;
+            let trace = &mut plain.options.told.trace_id;
+            let of_call = trace.take().filter(|trace| is_of_call(trace));
+            *trace = of_call.or(guards.first().copied().map(as_trace));
+        }
+        guards.extend(&plain.guarding_results);
+
+        let alias = |kind, fingerprint, output| Alias {
             fingerprint,
             output,
-            kind: AliasKind::Guard,
+            kind,
         };
         let mut aliases = Vec::new();
-        for fields in &plain.guards {
-            aliases.push(guard(inner.conceal(fields.clone())?.fingerprint(), None));
+        for guard in guards {
+            aliases.push(alias(AliasKind::Guard, guard, None));
         }
-        aliases.extend(
-            plain
-                .guarding_results
-                .iter()
-                .map(|result| guard(*result, None)),
-        );
-        aliases.extend(
-            plain
-                .same_words
-                .iter()
-                .map(|(result, output)| guard(*result, Some(*output))),
-        );
+        for fields in &plain.guards {
+            let fingerprint = inner.conceal(fields.clone())?.fingerprint();
+            aliases.push(alias(AliasKind::Form, fingerprint, None));
+        }
+        for (result, output) in &plain.same_words {
+            aliases.push(alias(AliasKind::SameWords, *result, Some(*output)));
+        }
 
         let mut set = Self {
             item: conceal(inner, &plain, form)?,
@@ -156,7 +177,7 @@ impl PreparedSet {
                 self.aliases.push(Alias {
                     fingerprint: earlier.conceal(fields.clone())?.fingerprint(),
                     output: None,
-                    kind: AliasKind::EarlierGuard,
+                    kind: AliasKind::EarlierForm,
                 });
             }
         }
@@ -209,14 +230,24 @@ impl PreparedSet {
         let aliases = positions
             .iter()
             .filter_map(|position| self.alias(*position));
+        let is_earlier = |alias: &Alias| match alias.kind {
+            AliasKind::Guard | AliasKind::Form => false,
+            _ => alias.fingerprint != own,
+        };
         aliases
-            .filter(|alias| alias.kind != AliasKind::Guard && alias.fingerprint != own)
+            .filter(is_earlier)
             .map(|alias| alias.fingerprint)
             .collect()
     }
 
     pub(super) fn alias(&self, position: u32) -> Option<Alias> {
         self.aliases.get(usize::try_from(position).ok()?).copied()
+    }
+
+    /// Stops asking about a form whose revocation does not concern the output.
+    pub(super) fn pass_form(&mut self, form: Fingerprint) {
+        self.aliases
+            .retain(|alias| !alias.is_form() || alias.fingerprint != form);
     }
 
     pub(super) fn to_pending(&self) -> PendingSet {
@@ -250,7 +281,7 @@ impl PreparedSet {
     }
 
     /// Adapts the item to an alias that the ledger knows, so that it can be sent again. That alias is
-    /// then gone. `is_by_retention` says what has erased it.
+    /// then gone. `is_erasure_harmless` says that an erasure was not aimed at the output.
     ///
     /// # Errors
     /// [`Error::Refused`] if the alias bars it.
@@ -258,7 +289,7 @@ impl PreparedSet {
         &mut self,
         inner: &Inner,
         found: &wire::AliasMatch,
-        is_by_retention: bool,
+        is_erasure_harmless: bool,
     ) -> Result<(), Error> {
         let bar = |reason| Err(barred(Seq(found.seq), reason));
         let Some(alias) = self.alias(found.index) else {
@@ -275,7 +306,7 @@ impl PreparedSet {
                 self.aliases
                     .retain(|other| !matches!(other.kind, AliasKind::Output(..)));
             }
-            (ResultState::Erased, AliasKind::Output(earlier, form)) if is_by_retention => {
+            (ResultState::Erased, AliasKind::Output(earlier, form)) if is_erasure_harmless => {
                 self.skip_erased(inner, earlier, form)?;
             }
             (ResultState::Erased, AliasKind::Output(..)) => return bar("output_erased"),
@@ -289,7 +320,7 @@ impl PreparedSet {
         Ok(())
     }
 
-    /// Goes on to the salts after one that retention has erased.
+    /// Goes on to the salts after one that was erased with a case or by retention.
     fn skip_erased(
         &mut self,
         inner: &Inner,

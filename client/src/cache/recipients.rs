@@ -15,8 +15,8 @@ use candor_records::record::schema::{RecordKind, field};
 use candor_records::record::view::Record;
 use candor_records::transcript::role;
 
-use super::related::is_of_gateway;
-use super::words::trace_of;
+use super::related::requests_among;
+use super::words::{KeyedRequest, answer_of_call, answer_of_write, trace_of};
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::batch_read::{Access, Wanted};
@@ -45,7 +45,7 @@ pub struct Delivery {
     pub stored_in: Option<Seq>,
     /// The digest of that output, likewise.
     pub output_hash: Option<[u8; 32]>,
-    /// Whether that output stands revoked.
+    /// Whether its words stand revoked.
     pub is_revoked: bool,
     /// The principal that made the call to the ledger, such as a gateway.
     pub actor: String,
@@ -57,6 +57,10 @@ pub struct Delivery {
     pub pseudonyms: Vec<String>,
     /// Their IDs.
     pub persons: PersonIds,
+    /// The ID of its answer, if its write or its call states one.
+    pub(super) answer: Option<Fingerprint>,
+    /// What stands for a fresh answer among the outputs: that ID, or else the digest of its copy.
+    fresh: Option<[u8; 32]>,
 }
 
 /// How a call got an answer.
@@ -100,12 +104,14 @@ pub(super) struct Recipients {
     /// For each output, some records of calls that have kept it as their answer.
     pub(super) copies: BTreeMap<Output, Vec<Entry>>,
     pub(super) is_semantic: bool,
-    pub(super) is_of_gateway: bool,
+    /// The result itself and its related ones, without those of other credentials and versions.
+    pub(super) related: BTreeSet<Fingerprint>,
+    pub(super) requests: BTreeSet<KeyedRequest>,
 }
 
 impl Recipients {
     fn add(&mut self, delivery: Delivery, call: Option<Record<'_>>) {
-        if let Some(output) = delivery.output()
+        if let Some(output) = delivery.reply()
             && let Some(call) = call
             && call.body.content.contains_key(role::ANSWER)
             && delivery.persons != PersonIds::Erased
@@ -221,6 +227,11 @@ impl Delivery {
         Some((self.fingerprint, self.output_hash?))
     }
 
+    /// Like [`Self::output`], and also tells fresh answers apart.
+    pub(super) fn reply(&self) -> Option<Output> {
+        Some((self.fingerprint, self.output_hash.or(self.fresh)?))
+    }
+
     fn new(entry: &Entry, fingerprint: Fingerprint, kind: DeliveryKind) -> Self {
         Self {
             time: entry.time,
@@ -236,12 +247,17 @@ impl Delivery {
             case: None,
             pseudonyms: Vec::new(),
             persons: PersonIds::NoRecord,
+            answer: None,
+            fresh: None,
         }
     }
 
     fn add_call(&mut self, call: Record<'_>) {
         self.caller = call.get(field::GATEWAY_CALLER).map(str::to_owned);
         self.case = case_of(call).map(str::to_owned);
+        self.answer = self.answer.or(answer_of_call(call));
+        let copy = call.body.content.get(role::ANSWER).map(|copy| copy.digest);
+        self.fresh = self.answer.map(|answer| answer.0).or(copy);
         self.pseudonyms = tenant::persons(call.entry);
         self.persons = if self.pseudonyms.is_empty() {
             PersonIds::Nobody
@@ -252,16 +268,6 @@ impl Delivery {
 }
 
 impl Client {
-    /// Lists every call that received a cached answer, oldest first. That covers all versions of
-    /// the result, and the [related](crate::Revocations::related) results. Reading the persons' IDs
-    /// is recorded in the ledger.
-    ///
-    /// # Errors
-    /// [`Error::Field`] if the fingerprint has no result, or is `result-only`. See [`Error`] for the rest.
-    pub async fn recipients(&self, fingerprint: Fingerprint) -> Result<Vec<Delivery>, Error> {
-        Ok(self.find_recipients(fingerprint).await?.deliveries)
-    }
-
     #[compiled_once]
     pub(super) async fn find_recipients(
         &self,
@@ -277,28 +283,51 @@ impl Client {
         }
 
         let is_semantic = |write: &Write| write.fields.pattern() == Pattern::Semantic;
+        let is_semantic = own.writes().any(|(_, write)| is_semantic(write));
+        let mut results = self.related(&own).await?;
+        results.push((fingerprint, Some(own)));
         let mut all = Recipients {
             deliveries: Vec::new(),
             copies: BTreeMap::new(),
-            is_semantic: own.writes().any(|(_, write)| is_semantic(write)),
-            is_of_gateway: is_of_gateway(&own),
+            is_semantic,
+            related: results.iter().map(|(result, _)| *result).collect(),
+            requests: requests_among(&results),
         };
-        let mut results = self.related(&own).await?;
-        results.push((fingerprint, Some(own)));
 
+        let mut others = self.entries_of_request(&results).await?;
+        for trail in self.results_among(&others, &results).await? {
+            results.extend(trail.fingerprint().map(|result| (result, Some(trail))));
+        }
+
+        let mut listed = BTreeSet::new();
         for (fingerprint, trail) in results {
             let calls = self.calls_naming(fingerprint, trail.as_ref()).await?;
-            let mut found = join(fingerprint, trail.as_ref(), &calls);
-            for chunk in found.chunks_mut(RECORDS_MAX) {
-                self.read_person_ids(chunk).await?;
-            }
-            for (delivery, call) in found {
-                all.add(delivery, call);
-            }
+            listed.extend(calls.iter().map(|call| call.seq));
+            self.add_deliveries(&mut all, join(fingerprint, trail.as_ref(), &calls))
+                .await?;
         }
+
+        // The rest skipped the lookup, or have a credential for which nothing was cached.
+        others.retain(|entry| Record::of(entry).is_some() && !listed.contains(&entry.seq));
+        self.add_deliveries(&mut all, join(fingerprint, None, &others))
+            .await?;
 
         all.deliveries.sort_by_key(|delivery| delivery.entry);
         Ok(all)
+    }
+
+    async fn add_deliveries(
+        &self,
+        all: &mut Recipients,
+        mut found: Vec<(Delivery, Option<Record<'_>>)>,
+    ) -> Result<(), Error> {
+        for chunk in found.chunks_mut(RECORDS_MAX) {
+            self.read_person_ids(chunk).await?;
+        }
+        for (delivery, call) in found {
+            all.add(delivery, call);
+        }
+        Ok(())
     }
 
     /// Returns the records of the calls that got one output of a result.
@@ -446,6 +475,7 @@ fn join<'c>(
         delivery.stored_in = Some(event.entry.seq);
         delivery.output_hash = Some(write.output_hash);
         delivery.case.clone_from(&write.told.decision);
+        delivery.answer = answer_of_write(write);
 
         let position = position_of_writer(&computed, &event.entry, write);
         deliveries.push((delivery, position.map(|position| computed.remove(position))));

@@ -5,8 +5,9 @@
 use std::collections::BTreeSet;
 
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::{Entry, tenant};
+use candor_ledger::entry::{Body, Entry, Subject, tenant};
 use candor_ledger::fingerprint::{FieldError, Fingerprint, FingerprintFields, Pattern};
+use candor_ledger::internal::revocation::request_of;
 use candor_ledger::internal::{FieldErrorExt as _, search_names};
 use candor_ledger::rules;
 use candor_macros::compiled_once;
@@ -15,9 +16,10 @@ use candor_records::record::schema::{RecordKind, field};
 use candor_records::record::view::Record;
 use futures::future::try_join_all;
 
+use super::words::{KeyedRequest, as_field};
 use crate::client::Client;
 use crate::error::Error;
-use crate::record::search::NextPage;
+use crate::record::search::{NextPage, by_trace};
 use crate::request::forms;
 use crate::request::record::Search;
 use crate::response::trail::AuditTrail;
@@ -25,8 +27,7 @@ use crate::response::trail::AuditTrail;
 /// The lifecycles that are read at once.
 const READS_MAX: usize = 16;
 
-/// Returns whether a gateway has cached a result. The same request of another caller then has a
-/// fingerprint of its own, to which nothing leads.
+/// Returns whether a gateway has cached a result.
 pub(super) fn is_of_gateway(trail: &AuditTrail) -> bool {
     trail
         .newest_write()
@@ -82,6 +83,70 @@ impl Client {
             related.extend(batch.into_iter().zip(trails));
         }
         Ok(related)
+    }
+
+    /// Returns the further results of the same request: those of other credentials, model versions
+    /// and hardware. `known` ends with the result in question, after its [related](Self::related) ones.
+    pub(super) async fn other_results_of_request(
+        &self,
+        known: &[(Fingerprint, Option<AuditTrail>)],
+    ) -> Result<Vec<AuditTrail>, Error> {
+        let entries = self.entries_of_request(known).await?;
+        self.results_among(&entries, known).await
+    }
+
+    /// Returns the writes and the calls of a request, newest first under each tenant key. `known` is
+    /// as for [`Self::other_results_of_request`].
+    pub(super) async fn entries_of_request(
+        &self,
+        known: &[(Fingerprint, Option<AuditTrail>)],
+    ) -> Result<Vec<Entry>, Error> {
+        let mut entries = Vec::new();
+        for request in requests_among(known) {
+            let id = as_field(request.id);
+            let search = by_trace(search_names::reference(&id));
+            let found = self.find_rest(NextPage::new([search])).await?;
+
+            // The name is a short hash, which other requests may share.
+            let is_of_request = |entry: &Entry| match &entry.body {
+                Body::Write(write) => request_of(&write.fields) == Some(request.id),
+                _ => {
+                    Record::of(entry).and_then(|call| call.get(field::CANDOR_REQUEST)) == Some(&*id)
+                }
+            };
+            entries.extend(
+                found
+                    .into_iter()
+                    .map(|found| found.entry)
+                    .filter(is_of_request),
+            );
+        }
+        Ok(entries)
+    }
+
+    /// Returns the lifecycles of the results that these entries write, but for the known ones.
+    pub(super) async fn results_among(
+        &self,
+        entries: &[Entry],
+        known: &[(Fingerprint, Option<AuditTrail>)],
+    ) -> Result<Vec<AuditTrail>, Error> {
+        let mut results = BTreeSet::new();
+        for entry in entries {
+            if let Subject::Fingerprint(result) = entry.subject {
+                results.insert(result);
+            }
+        }
+        for (result, _) in known {
+            results.remove(result);
+        }
+
+        let mut trails = Vec::new();
+        let results: Vec<_> = results.into_iter().collect();
+        for batch in results.chunks(READS_MAX) {
+            let read = try_join_all(batch.iter().map(|result| self.result_trail(*result)));
+            trails.extend(read.await?.into_iter().flatten());
+        }
+        Ok(trails)
     }
 
     /// Returns the generations of a result's model version, if a gateway has cached it.
@@ -175,6 +240,21 @@ impl Client {
         let found = self.find_rest(NextPage::new([search])).await?;
         Ok(found.into_iter().map(|found| found.entry).collect())
     }
+}
+
+/// Returns the request of the last result, and the same request under the others' tenant keys.
+pub(super) fn requests_among(
+    known: &[(Fingerprint, Option<AuditTrail>)],
+) -> BTreeSet<KeyedRequest> {
+    let trails = known.iter().filter_map(|(_, trail)| trail.as_ref());
+    let mut requests: Vec<_> = trails.filter_map(KeyedRequest::of_result).collect();
+    let Some(own) = requests.pop() else {
+        return BTreeSet::new();
+    };
+
+    // Another request under the same key is a similar prompt.
+    requests.retain(|other| other.key != own.key);
+    requests.into_iter().chain([own]).collect()
 }
 
 /// Returns the result that a prompt's record is about, and its group.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Body;
-use candor_ledger::fingerprint::FieldError;
+use candor_ledger::fingerprint::{FieldError, Fingerprint};
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::REFRESH_REASON;
 use candor_ledger::internal::expiry::RETENTION_REASON;
@@ -15,7 +15,7 @@ use candor_proto::audit_v1::ResultState;
 use candor_proto::cache_v1::AliasMatch;
 use futures::future::{join_all, try_join_all};
 
-use super::prepared::{Alias, AliasKind, PreparedSet, barred};
+use super::prepared::{Alias, PreparedSet, barred};
 use super::revocation::latest_change;
 use super::send::{ALIAS_BYTES, Wait};
 use crate::client::Client;
@@ -30,6 +30,9 @@ use crate::transport::register::WriteRequirements;
 
 /// Output bytes at which a batch is split. A single value of 8 MiB still fits.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// Ends the reason for erasing an output along with a case or a person that received it.
+pub(crate) const OF_RECIPIENT: &str = ":of-recipient";
 
 /// A refresh that loses a race is sent again until this round.
 const REFRESH_ROUNDS_MAX: usize = 6;
@@ -266,20 +269,38 @@ impl Client {
     }
 
     async fn follow_alias(&self, set: &mut PreparedSet, found: &AliasMatch) -> Result<(), Error> {
-        let mut is_by_retention = false;
-        if found.state() == ResultState::Erased
-            && let Some(alias) = set.alias(found.index)
-            && alias.kind != AliasKind::Guard
+        let alias = set.alias(found.index);
+        if found.state() == ResultState::Revoked
+            && let Some(form) = alias.filter(Alias::is_form)
+            && self.has_bar(form.fingerprint, Seq(found.seq)).await?
         {
-            is_by_retention = match self.entry(Seq(found.seq)).await {
+            self.link_earlier(set, &[found.index]).await;
+            set.pass_form(form.fingerprint);
+            return Ok(());
+        }
+
+        let mut is_harmless = false;
+        if found.state() == ResultState::Erased
+            && let Some(alias) = alias.filter(Alias::is_output)
+        {
+            is_harmless = match self.entry(Seq(found.seq)).await {
                 Ok(erasure) => matches!(&erasure.entry.body, Body::Erase(erase)
-                    if Some(erase.digest) == alias.output && erase.reason.starts_with(RETENTION_REASON)),
+                    if Some(erase.digest) == alias.output && !is_aimed_at_output(&erase.reason)),
                 Err(error) if error.is_transient() => return Err(error),
-                // An erasure that cannot be read may have been requested.
+                // An erasure that cannot be read may have been aimed at it.
                 Err(_) => false,
             };
         }
-        set.follow(&self.inner, found, is_by_retention)
+        set.follow(&self.inner, found, is_harmless)
+    }
+
+    /// Returns whether a record bars the words of a revoked output, so that others can be cached.
+    async fn has_bar(&self, result: Fingerprint, write: Seq) -> Result<bool, Error> {
+        if !self.may_search().await? {
+            return Ok(false);
+        }
+        let bars = self.bars_naming(result).await?;
+        Ok(bars.iter().any(|bar| bar.stored_in == write))
     }
 
     /// Adds the entry's proof, if the caller asked for it and the seal arrives before the deadline.
@@ -294,13 +315,18 @@ impl Client {
     }
 }
 
+/// Returns whether an erasure bars the output that it took.
+fn is_aimed_at_output(reason: &str) -> bool {
+    !reason.starts_with(RETENTION_REASON) && !reason.ends_with(OF_RECIPIENT)
+}
+
 /// Returns the refusal for an output that a lifecycle bars, or without one for any output.
 fn find_bar(trail: &AuditTrail, alias: &Alias) -> Option<Error> {
     let event = match alias.output {
         None => trail.standing_revocation()?,
         Some(output) => {
             let is_erasure = |event: &&TrailEntry| matches!(&event.entry.body, Body::Erase(erase) if erase.digest == output);
-            if alias.kind != AliasKind::Guard
+            if alias.is_output()
                 && let Some(erasure) = trail.entries.iter().find(is_erasure)
             {
                 return Some(barred(erasure.entry.seq, "output_erased"));

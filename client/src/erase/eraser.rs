@@ -7,7 +7,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::is_export;
 use candor_proto::ErrorCode;
-use candor_records::record::retraction;
+use candor_records::record::{names, retraction};
 use candor_records::transcript::role;
 
 use super::describe;
@@ -15,6 +15,7 @@ use super::outcome::{ErasedValue, Erasure, Remaining, RemainingReason};
 use super::request::{ErasureRequest, decision_target, with_streamed_forms};
 use super::shared::SharedOutputs;
 use super::values::{IN_FLIGHT_MAX, ValueToErase};
+use crate::cache::store::OF_RECIPIENT;
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::options::{ChangeOptions, WaitFor};
@@ -106,15 +107,16 @@ impl<'e> Eraser<'e> {
             if let (Some((_, newest)), []) = (member.trail.newest_write(), &**roles) {
                 self.note_earlier_outputs(&member.trail, newest.output_hash);
             }
+            let is_aimed = matches!(member.trail.subject, Subject::Fingerprint(_));
             for output in &member.outputs {
-                self.erase_cached_output(output).await?;
+                self.erase_cached_output(output, is_aimed).await?;
             }
             if member.is_target {
                 self.note_rest(member, roles);
             }
         }
         for output in &scope.outputs {
-            self.erase_cached_output(output).await?;
+            self.erase_cached_output(output, false).await?;
         }
 
         let erased: BTreeSet<_> = scope.cases().map(|case| &case.trail.subject).collect();
@@ -264,7 +266,7 @@ impl<'e> Eraser<'e> {
                     );
                     self.add_remaining(&trail.subject, RemainingReason::SharedPiece, description);
                 } else {
-                    self.enqueue(&trail.subject, digest, description);
+                    self.enqueue(&trail.subject, digest, self.reason, description);
                     erased.push(digest);
                 }
             }
@@ -281,7 +283,8 @@ impl<'e> Eraser<'e> {
         self.flush_if_full().await
     }
 
-    async fn erase_cached_output(&mut self, entry: &Entry) -> Result<(), Error> {
+    /// `is_aimed` says that the output itself is to go, and not one of its recipients. Only that bars it.
+    async fn erase_cached_output(&mut self, entry: &Entry, is_aimed: bool) -> Result<(), Error> {
         let (digest, decision) = match &entry.body {
             Body::Write(write) => (write.output_hash, write.told.decision.as_ref()),
             Body::ReadHit(hit) => (hit.output_hash, None),
@@ -319,7 +322,10 @@ impl<'e> Eraser<'e> {
         if let Some(equal) = describe::equal_versions(&trail, write_seq, digest) {
             description = format!("{description}, which the same request stored again in {equal}");
         }
-        self.enqueue(&entry.subject, digest, description);
+        let marked = format!("{}{OF_RECIPIENT}", self.reason);
+        let is_marked = !is_aimed && names::check(&marked).is_ok();
+        let reason = if is_marked { &marked } else { self.reason };
+        self.enqueue(&entry.subject, digest, reason, description);
         self.flush_if_full().await
     }
 
@@ -360,7 +366,7 @@ impl<'e> Eraser<'e> {
         }
     }
 
-    fn enqueue(&mut self, subject: &Subject, digest: [u8; 32], description: String) {
+    fn enqueue(&mut self, subject: &Subject, digest: [u8; 32], reason: &str, description: String) {
         if let Some(erasable) = &mut self.dry_run {
             erasable.push((subject.clone(), description));
             return;
@@ -369,7 +375,7 @@ impl<'e> Eraser<'e> {
         let value = ValueToErase {
             subject: subject.clone(),
             digest,
-            reason: self.reason.to_owned(),
+            reason: reason.to_owned(),
         };
         self.queue.push(QueuedValue {
             value,

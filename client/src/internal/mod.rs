@@ -20,7 +20,7 @@ pub use crate::cache::export::{outputs_in_cache, unproved_outputs};
 pub use crate::cache::flight::{Flight, Flights};
 pub use crate::cache::models::{GATEWAY_REASON, generation};
 pub use crate::cache::outputs::{output_in, output_of};
-pub use crate::cache::words::words_ids;
+pub use crate::cache::words::{AnswerIds, scope_answer_id, words_ids};
 use crate::client::Client;
 pub use crate::client::following;
 pub use crate::config::file::ConfigFile;

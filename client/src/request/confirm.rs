@@ -3,17 +3,12 @@
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::fingerprint::{ExactFields, FieldError, FingerprintFields};
+use candor_ledger::internal::revocation::is_of_request;
 
 use crate::request::fields::{Fields as _, FieldsWithParameters};
 use crate::request::key_ring::KeyRing;
 use crate::request::parameters::Parameters;
 use crate::request::privacy::TenantKey;
-
-/// Gateways add parameters with this prefix, for what is not in the body.
-const GATEWAY_PREFIX: &str = "candor_";
-
-/// The members of a body that may only label a call, and are then not in its key.
-pub const LABEL_MEMBERS: [&str; 3] = ["litellm_session_id", "litellm_trace_id", "session_id"];
 
 /// How a request relates to a cached result. A later variant says more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -104,8 +99,7 @@ fn bodies(body: &[u8], recorded: &ExactFields, key: Option<&TenantKey>) -> Vec<E
 fn first_difference(given: &ExactFields, recorded: &ExactFields) -> Option<&'static str> {
     let of_body = |fields: &ExactFields| {
         let mut parameters = Parameters::parse(&fields.parameters).unwrap_or_default();
-        parameters
-            .retain(|name| !name.starts_with(GATEWAY_PREFIX) && !LABEL_MEMBERS.contains(&name));
+        parameters.retain(is_of_request);
         parameters
     };
 

@@ -43,8 +43,8 @@ impl FieldsWithParameters {
     ///
     /// Requests that differ in anything that can change the response get different fingerprints.
     /// Key order is irrelevant, and `2048` equals `2048.0`. The only ignored fields are `stream`,
-    /// `stream_options`, `user`, `safety_identifier`, `metadata`, `prompt_cache_*` and the
-    /// `cache_control` markers.
+    /// `stream_options`, `user`, `safety_identifier`, `metadata`, `prompt_cache_*` but for
+    /// `prewarm`, and the `cache_control` markers.
     ///
     /// The caller supplies what the body lacks: the exact model version, and the hardware or
     /// [`HARDWARE_UNDISCLOSED`]. Add anything else that varies, such as the provider, to
@@ -69,7 +69,13 @@ impl FieldsWithParameters {
             return Err(invalid("is not a JSON object".to_owned()));
         };
 
+        // Such a request prepares the provider's prompt cache, and gets no output.
+        let only_warms = matches!(members.get("prompt_cache_options"), Some(Json::Object(options))
+            if matches!(options.get("prewarm"), Some(Json::Bool(true))));
         members.retain(|name, _| !IGNORED_FIELDS.contains(&name.as_str()));
+        if only_warms {
+            members.insert("prewarm".to_owned(), Json::Bool(true));
+        }
         remove_cache_markers(&mut members);
         let Some(Json::Text(model_name)) = members.remove("model") else {
             return Err(invalid("has no `model`".to_owned()));

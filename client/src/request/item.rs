@@ -94,8 +94,7 @@ impl SetItem {
     }
 
     /// Keeps the output out of the cache while the result of `fields` is revoked, in any of its
-    /// forms. The ledger refuses only the same bytes again, but a provider repeats its text under a
-    /// new ID.
+    /// forms, unless a record says which words that revocation bars.
     ///
     /// # Errors
     /// [`FieldError`] names the invalid field.
@@ -106,7 +105,7 @@ impl SetItem {
         Ok(self)
     }
 
-    /// Keeps the output out of the cache while one of these results is revoked.
+    /// Keeps the output out of the cache while one of these results or answers is revoked.
     #[must_use]
     pub(crate) fn unless_any_revoked(self, guarding_results: Vec<Fingerprint>) -> Self {
         Self {

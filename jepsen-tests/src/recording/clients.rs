@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use candor_client::internal::ClientExt as _;
 use candor_client::{ChangeOptions, Client, Fields as _, GetOptions, SetOptions, WaitFor};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Model, Subject, Verdict};
@@ -285,7 +286,8 @@ impl Thread {
                 Completion::of_set(tenant, set)
             }
             Invocation::Revoke { .. } => {
-                let revoked = client.revoke(fingerprint(name)?, digest, reason, changes);
+                // The checkers model the nodes' rules, and not the records that bar an answer.
+                let revoked = client.revoke_alone(fingerprint(name)?, digest, reason, changes);
                 Completion::of_revoke(tenant, revoked.await)
             }
             Invocation::Reinstate { .. } => {

@@ -40,6 +40,16 @@ impl Bundle {
         let mut lacking = completeness::required(&selection)?;
         lacking.retain(|seq| !entries.by_seq.contains_key(seq));
 
+        // A chat's strays belong to its verdict, although they are under another ID.
+        let strays: BTreeSet<_> = self.chat_strays.values().flatten().collect();
+        let others = selection.other_cases.iter().filter(|case| {
+            let has_only_strays = case
+                .entries
+                .iter()
+                .all(|entry| strays.contains(&entry.seq.0));
+            case.entries.is_empty() || !has_only_strays
+        });
+
         Ok(Outline {
             cases: selection
                 .cases
@@ -49,7 +59,7 @@ impl Bundle {
             models: selection.models(),
             interpreted_models: selection.interpreted_models(),
             lacking,
-            other_cases: selection.other_cases.len(),
+            other_cases: others.count(),
             actors: selection
                 .own_entries()
                 .map(|entry| entry.actor.clone())

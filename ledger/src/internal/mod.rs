@@ -33,6 +33,10 @@ pub mod recovery {
     pub use crate::recovery::*;
 }
 
+pub mod revocation {
+    pub use crate::revocation::*;
+}
+
 pub mod search_names {
     pub use crate::search_names::*;
 }

@@ -7,6 +7,7 @@ use candor_verify::internal::stubs;
 use super::roles::{self, Role};
 use super::state::HOLD_KIND;
 use super::{erasure_request, settings};
+use crate::revocation;
 
 /// The kind of the records that retract imported ones.
 pub const RETRACTION_KIND: &str = "import_retraction";
@@ -31,6 +32,7 @@ pub fn action<'r>(
         Some(Role::Resolve) => Some("closing a finding"),
         Some(Role::Retract) => Some("retracting an import"),
         _ if erasure_request::is_request(subject, kind) => Some("requesting an erasure"),
+        _ if kind == revocation::KIND => Some("revoking or reinstating an answer"),
         _ => None,
     }
 }

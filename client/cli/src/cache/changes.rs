@@ -2,12 +2,14 @@
 
 use std::process::ExitCode;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
+use candor_client::internal::output_of;
 use candor_client::{ChangeOptions, Client, ErrorCode, Revocations};
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::{Body, Op};
+use candor_ledger::entry::{Body, Op, Subject};
 use candor_ledger::fingerprint::Fingerprint;
-use clap::Args;
+use candor_ledger::ids::Seq;
+use clap::{ArgGroup, Args};
 use serde_json::json;
 
 use super::{Wait, parse_digest};
@@ -42,21 +44,27 @@ pub(crate) struct SupersedeArgs {
     reason: ReasonArgs,
 }
 
-/// Revoke a cached result.
+/// Revoke a cached answer.
 ///
-/// The output is neither served nor accepted under this fingerprint until it is reinstated. The
-/// revocation also reaches the streamed and the plain form of the request, and the prompts that
-/// have the same answer in the semantic cache.
+/// Its words are neither served nor cached for that request until they are reinstated: under no
+/// API key, form or model version. The revocation also reaches the prompts that have the same answer
+/// in the semantic cache. Other words are cached at once.
 #[derive(Args)]
 #[command(after_help = "\
 Example:
   candor cache revoke 3f9a1c07 --reason hallucination")]
+#[command(group = ArgGroup::new("answer").args(["fingerprint", "case", "entry"]).required(true))]
 pub(crate) struct RevokeArgs {
     /// Fingerprint of the result, or a prefix of at least 8 hex digits.
-    fingerprint: String,
-    /// Digest of the most recently stored output, as a check. An output that was replaced is no longer
-    /// served, and cannot be revoked.
-    #[arg(long, value_name = "DIGEST")]
+    fingerprint: Option<String>,
+    /// Revoke the cached answer that this case got.
+    #[arg(long, value_name = "ID")]
+    case: Option<String>,
+    /// Revoke the cached answer of the call, the hit or the write in this entry.
+    #[arg(long, value_name = "SEQ")]
+    entry: Option<u64>,
+    /// Digest of the output, which may have been replaced or erased since. Default: the newest.
+    #[arg(long, value_name = "DIGEST", conflicts_with_all = ["case", "entry"])]
     output_hash: Option<String>,
     #[command(flatten)]
     reason: ReasonArgs,
@@ -99,82 +107,96 @@ pub(super) fn supersede(args: &SupersedeArgs, output: Output) -> anyhow::Result<
 
 /// Runs `candor cache revoke`.
 pub(super) fn revoke(args: &RevokeArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let output_hash = args.output_hash.as_deref();
-    revoke_or_reinstate(
-        Op::CacheRevoke,
-        &args.fingerprint,
-        output_hash,
-        &args.reason,
-        output,
-    )
+    let given = parse_output_hash(args.output_hash.as_deref())?;
+    args.reason.run_change(async |client, reason, options| {
+        let (fingerprint, hash) = match (&args.fingerprint, &args.case, args.entry) {
+            (Some(text), ..) => find_output(&client, text, given, Op::CacheWrite).await?,
+            (_, Some(case), _) => output_of_case(&client, case).await?,
+            (.., entry) => output_of_entry(&client, Seq(entry.unwrap_or_default())).await?,
+        };
+        let changes = client.revoke_answer(fingerprint, hash, reason, options);
+        report("revoked", fingerprint, changes.await?, output)
+    })
 }
 
 /// Runs `candor cache reinstate`.
 pub(super) fn reinstate(args: &ReinstateArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let output_hash = args.output_hash.as_deref();
-    revoke_or_reinstate(
-        Op::CacheReinstate,
-        &args.fingerprint,
-        output_hash,
-        &args.reason,
-        output,
-    )
-}
-
-/// Revokes or reinstates an output, depending on `op`.
-fn revoke_or_reinstate(
-    op: Op,
-    fingerprint: &str,
-    output_hash: Option<&str>,
-    reason: &ReasonArgs,
-    output: Output,
-) -> anyhow::Result<ExitCode> {
-    let output_hash = parse_output_hash(output_hash)?;
-    let is_revocation = op == Op::CacheRevoke;
-
-    reason.run_change(async |client, reason, options| {
-        let fingerprint = session::fingerprint(&client, fingerprint).await?;
-        // Without `--output-hash`, the newest entry of this operation names the output.
-        let source_op = if is_revocation {
-            Op::CacheWrite
-        } else {
-            Op::CacheRevoke
-        };
-        let hash = match output_hash {
-            Some(hash) => hash,
-            None => newest_output_hash(&client, fingerprint, source_op).await?,
-        };
-
-        let (action, changes) = if is_revocation {
-            let changes = client.revoke_answer(fingerprint, hash, reason, options);
-            ("revoked", changes.await?)
-        } else {
-            let changes = client.reinstate_answer(fingerprint, hash, reason, options);
-            ("reinstated", changes.await?)
-        };
-        print_changes(action, &changes, output)?;
-        if is_revocation && changes.is_of_gateway {
-            eprintln!(
-                "note: callers with another API key have a cache of their own, unless the route \
-                 shares one. To end its answers too, retire the model's version"
-            );
-        }
-
-        let problem = "the same answer may remain under other fingerprints";
-        match changes.failure {
-            None => Ok(ExitCode::SUCCESS),
-            Some(error) if error.error_code() == Some(ErrorCode::PermissionDenied) => {
-                eprintln!("warning: {problem}: finding them needs the right `read` or `audit`");
-                Ok(ExitCode::SUCCESS)
-            }
-            Some(error) => Err(error).context(format!("{problem}; run the command again")),
-        }
+    let given = parse_output_hash(args.output_hash.as_deref())?;
+    args.reason.run_change(async |client, reason, options| {
+        let found = find_output(&client, &args.fingerprint, given, Op::CacheRevoke);
+        let (fingerprint, hash) = found.await?;
+        let changes = client.reinstate_answer(fingerprint, hash, reason, options);
+        report("reinstated", fingerprint, changes.await?, output)
     })
 }
 
-fn print_changes(action: &str, changes: &Revocations, output: Output) -> anyhow::Result<ExitCode> {
+/// Returns the given output of a result, or else that of its newest entry with the operation `op`.
+async fn find_output(
+    client: &Client,
+    fingerprint: &str,
+    given: Option<[u8; 32]>,
+    op: Op,
+) -> anyhow::Result<(Fingerprint, [u8; 32])> {
+    let fingerprint = session::fingerprint(client, fingerprint).await?;
+    let hash = match given {
+        Some(hash) => hash,
+        None => newest_output_hash(client, fingerprint, op).await?,
+    };
+    Ok((fingerprint, hash))
+}
+
+async fn output_of_case(client: &Client, id: &str) -> anyhow::Result<(Fingerprint, [u8; 32])> {
+    let case = candor_records::parse_subject(id).map_err(Usage)?;
+    match client.cached_outputs(&case).await?.as_slice() {
+        [] => bail!("no call of that case got a cached answer"),
+        [(_, fingerprint, hash)] => Ok((*fingerprint, *hash)),
+        several => {
+            let entries: Vec<_> = several.iter().map(|(seq, ..)| seq.to_string()).collect();
+            bail!(
+                "that case got several cached answers, in entries {}: choose one with `--entry`",
+                entries.join(", ")
+            )
+        }
+    }
+}
+
+async fn output_of_entry(client: &Client, seq: Seq) -> anyhow::Result<(Fingerprint, [u8; 32])> {
+    match output_of(client, &client.entry(seq).await?.entry).await? {
+        Some((fingerprint, Some(hash))) => Ok((fingerprint, hash)),
+        _ => bail!("entry {seq} has no cached answer"),
+    }
+}
+
+/// Prints the changes, and fails if some may be missing.
+fn report(
+    action: &str,
+    fingerprint: Fingerprint,
+    changes: Revocations,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
+    print_changes(action, fingerprint, &changes, output)?;
+
+    let problem = "the same answer may remain under other fingerprints";
+    match changes.failure {
+        None => Ok(ExitCode::SUCCESS),
+        Some(error) if error.error_code() == Some(ErrorCode::PermissionDenied) => {
+            eprintln!(
+                "warning: {problem}: reaching them needs the rights `write`, and `read` or `audit`"
+            );
+            Ok(ExitCode::SUCCESS)
+        }
+        Some(error) => Err(error).context(format!("{problem}; run the command again")),
+    }
+}
+
+fn print_changes(
+    action: &str,
+    fingerprint: Fingerprint,
+    changes: &Revocations,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
     let own = &changes.requested;
-    let fingerprint = &own.recorded.entry.subject;
+    let fingerprint = Subject::Fingerprint(fingerprint);
     let hash = TaggedDigest::sha3(own.output_hash).to_string();
     let related: Vec<_> = changes
         .related

@@ -18,10 +18,10 @@ use crate::common::session::{self, Connection};
 
 /// List every call that received a cached answer, and the person it was for.
 ///
-/// That includes the call that computed it, all its versions, the streamed and the plain form of
-/// the request, and the prompts that have the same answer in the semantic cache. Outputs with
-/// different words are counted apart, and so are the calls that got a fresh answer. Reading the
-/// outputs and the persons' IDs is recorded in the ledger.
+/// That includes the call that computed it, every call with the same request under any API key,
+/// and the prompts that have the same answer in the semantic cache. Different words are counted
+/// apart. The list cannot see calls on a route without the cache, or those that a gateway has yet
+/// to record. Reading the outputs and the persons' IDs is recorded in the ledger.
 #[derive(Args)]
 #[command(after_help = "\
 Example:
@@ -45,13 +45,6 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         let fingerprint = session::fingerprint(&client, &args.fingerprint).await?;
         Ok((fingerprint, Answers::read(&client, fingerprint).await?))
     })?;
-
-    if answers.is_of_gateway {
-        eprintln!(
-            "note: callers with another API key have a cache of their own, unless the route shares \
-             one, and are not listed"
-        );
-    }
 
     let mut deliveries = answers.deliveries.clone();
     let mut summary = headlines(&answers);

@@ -155,7 +155,7 @@ pub(crate) struct NewResponse {
     pub(crate) owner: WaitingRecord,
     /// The time at which the call began.
     pub(crate) occurred: Micros,
-    /// The results of similar prompts with the same words, whose revocation keeps it out of the cache.
+    /// The results of similar prompts with the same words, and those words' own ID, whose revocation keeps it out of the cache.
     pub(crate) same_words: Vec<Fingerprint>,
 }
 
@@ -221,7 +221,7 @@ impl Cache {
                 stale => slot.is_refresh = stale.is_some(),
             }
 
-            // Nobody should wait for a response that will not be stored.
+            // The model may well repeat revoked words, and nobody should wait for those.
             if slot.request.is_stream || slot.is_revoked {
                 return Ok(CacheLookup::Miss(slot));
             }

@@ -39,7 +39,7 @@ pub(crate) use history::{History, ModelOutput, Position, Step, ToolUse};
 pub(crate) use jobs::{JobResult, JobResults};
 pub(crate) use output_schema::is_validation_result;
 pub(crate) use repeatable::CACHE_OFF;
-pub(crate) use request::ParsedRequest;
+pub(crate) use request::{NO_STORE, ParsedRequest};
 pub(crate) use response::{CONTENT_FILTER, Ending, ParsedResponse};
 pub(crate) use session::{is_label_header, remove_session_headers};
 pub(crate) use stream::{Frame, StreamParser};

@@ -1,4 +1,4 @@
-//! Recognises a tool that is only a schema for structured output.
+//! Recognises a request for structured output, and a tool that is only its schema.
 //!
 //! Libraries such as instructor offer the model one tool, force it to call that, and read its
 //! arguments as the answer. Nothing runs. If the arguments are invalid, they send the complaint back
@@ -40,6 +40,43 @@ const REPLIES: [&str; 5] = [
     "returning structured response",
     "validation error",
 ];
+
+/// The members by which a request names the format of the answer's text.
+const FORMATS: [&str; 8] = [
+    "/format",
+    "/generationConfig/responseMimeType",
+    "/generation_config/response_mime_type",
+    "/outputConfig/textFormat/type",
+    "/output_config/format/type",
+    "/output_format/type",
+    "/response_format/type",
+    "/text/format/type",
+];
+
+const JSON_FORMATS: [&str; 4] = ["application/json", "json", "json_object", "json_schema"];
+
+/// The form that a request requires of the answer's text.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum TextFormat {
+    #[default]
+    Any,
+    Json,
+}
+
+impl TextFormat {
+    pub(super) fn of(body: &Value) -> Self {
+        let mut names = FORMATS
+            .iter()
+            .filter_map(|path| body.pointer(path)?.as_str());
+        // Ollama takes the schema itself.
+        let has_schema = body.get("format").is_some_and(Value::is_object);
+        if has_schema || names.any(|name| JSON_FORMATS.contains(&name)) {
+            Self::Json
+        } else {
+            Self::Any
+        }
+    }
+}
 
 /// Returns the name of a request's only tool, if the model must call it.
 pub(super) fn forced_tool(body: &Value) -> Option<&str> {

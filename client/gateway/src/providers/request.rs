@@ -18,7 +18,7 @@ use super::api::Api;
 use super::endpoint::{Endpoint, Operation};
 use super::fields::{Fields as _, record_name};
 use super::history::History;
-use super::output_schema::forced_tool;
+use super::output_schema::{TextFormat, forced_tool};
 use super::provider::{RequestFacts, ResponseFormat};
 use super::repeatable::{CACHE_OFF, NOT_UNDERSTOOD};
 use super::response::{Expected, ParsedResponse};
@@ -26,6 +26,9 @@ use super::session::{self, METADATA_MEMBERS, end_user, session_id};
 use super::{parameters, usage_option, verbatim};
 use crate::config::CacheMode;
 use crate::json::parse_lenient;
+
+/// The reason why a call that could be cached skips the cache.
+pub(crate) const NO_STORE: &str = "no-store";
 
 /// The parameter of a cache key with the digest of the [`verbatim`] parts.
 const VERBATIM: &str = "candor_verbatim";
@@ -53,6 +56,8 @@ pub(crate) struct ParsedRequest {
     pub(crate) parameters: Map<String, Value>,
     /// Its only tool, if the model must call it.
     pub(crate) forced_tool: Option<String>,
+    /// The form that it requires of the answer's text.
+    text_format: TextFormat,
     /// The ID of the stored response that the path names.
     pub(crate) stored_response: Option<String>,
     /// The reason why the call bypasses the cache, or `None` if it is cacheable. Callers see it in
@@ -109,7 +114,7 @@ impl ParsedRequest {
             // Different bodies can be repaired to the same.
             _ if !is_exact => Some(NOT_UNDERSTOOD),
             Some(NOT_UNDERSTOOD) => Some(NOT_UNDERSTOOD),
-            _ if control.no_store => Some("no-store"),
+            _ if control.no_store => Some(NO_STORE),
             Some(reason) => Some(reason),
             None if model.is_none() => Some(NOT_UNDERSTOOD),
             None if mode == CacheMode::Deterministic && !is_repeatable => {
@@ -138,6 +143,7 @@ impl ParsedRequest {
             },
             parameters: parameters::read(&body),
             forced_tool: forced_tool(&body).and_then(record_name),
+            text_format: TextFormat::of(&body),
             stored_response: match endpoint.resource() {
                 ["interactions" | "responses", id, ..]
                     if !matches!(*id, "compact" | "input_tokens") =>
@@ -186,6 +192,7 @@ impl ParsedRequest {
         Expected {
             forced_tool: self.forced_tool.as_deref(),
             is_label: limit.is_some_and(|limit| limit <= LABEL_TOKENS_MAX),
+            is_json: self.text_format == TextFormat::Json,
         }
     }
 

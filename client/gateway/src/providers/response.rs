@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use candor_records::record::ending::FinishKind;
 use candor_records::record::usage::TokenUsage;
 use candor_records::transcript::wire::deltas::{Change, ItemEvent};
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::billing::Billing;
@@ -46,6 +47,8 @@ pub(crate) struct Expected<'r> {
     pub(crate) forced_tool: Option<&'r str>,
     /// Whether it allows so few tokens that it means to cut the answer off.
     pub(crate) is_label: bool,
+    /// Whether the text must be JSON.
+    pub(crate) is_json: bool,
 }
 
 /// The fields parsed from a provider's response.
@@ -207,6 +210,12 @@ impl ParsedResponse {
         };
         if !self.tool_calls.iter().all(is_structured_output) {
             return Err("has tool calls");
+        }
+
+        // Blank lines separate several choices.
+        let mut values = serde_json::Deserializer::from_str(&self.text).into_iter::<IgnoredAny>();
+        if expected.is_json && values.any(|value| value.is_err()) {
+            return Err("not JSON");
         }
 
         match self.output {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::{StatusCode, header};
+use candor_client::internal::scope_answer_id;
 use candor_journal::oversized::REQUEST_ROLE;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::internal::name_problem;
@@ -22,6 +23,7 @@ use crate::journal::PendingRecord;
 use crate::providers::CACHE_OFF;
 use crate::proxy::call::{CacheStatus, Call, Outcome, SemanticRole, Status};
 use crate::proxy::contents::{RawContent, fit};
+use crate::proxy::lookup::answer_ids;
 use crate::semantic::{CallOrigin, results_with_words, words_id};
 
 /// A provider's switch to another version of a model.
@@ -182,6 +184,7 @@ impl Call {
                 let store = async {
                     if let Some(id) = &words {
                         response.same_words = results_with_words(&gateway.client, id).await?;
+                        response.same_words.push(scope_answer_id(id));
                     }
                     gateway.cache.set(&route.settings, *slot, response).await
                 };
@@ -262,7 +265,7 @@ impl Call {
 
     /// Checks that nothing keeps a model's response out of the cache, or returns the reason.
     fn check_cacheable(&self, outcome: &Outcome) -> Result<(), &'static str> {
-        let Some(slot) = &self.cache_slot else {
+        if self.cache_slot.is_none() {
             return match self.parsed.bypass_reason {
                 Some(CACHE_OFF) => Ok(()),
                 Some(reason) => Err(reason),
@@ -271,7 +274,7 @@ impl Call {
                 }
                 None => Ok(()),
             };
-        };
+        }
 
         if outcome.http_status != Some(StatusCode::OK) {
             return Err("failed");
@@ -284,8 +287,6 @@ impl Call {
             Err("checksum mismatch")
         } else if outcome.body.is_truncated() {
             Err("too large")
-        } else if slot.is_revoked {
-            Err("revoked")
         } else {
             Ok(())
         }
@@ -329,6 +330,14 @@ impl Call {
             field::FINGERPRINT.write(&mut fields, TaggedDigest::sha3(key.0).to_string());
         }
 
+        let ids = answer_ids(gateway, self, outcome);
+        let may_be_recipient =
+            ids.is_some() || matches!(self.cache, CacheStatus::Hit | CacheStatus::Miss);
+        if let Some(ids) = ids {
+            field::CANDOR_REQUEST.write(&mut fields, ids.request);
+            field::CANDOR_ANSWER.write(&mut fields, ids.answer);
+        }
+
         if self.stores_contents() {
             // The record has the digest of a vector, which is large, and which nobody reads.
             let is_vector = self.parsed.api.is_embeddings() && outcome.status == Status::Ok;
@@ -352,8 +361,7 @@ impl Call {
             );
         }
 
-        let has_used_cache = matches!(self.cache, CacheStatus::Hit | CacheStatus::Miss);
-        if has_used_cache && !self.person_ids.is_empty() {
+        if may_be_recipient && !self.person_ids.is_empty() {
             let ids = candor_journal::content::plain(json!(self.person_ids).to_string().as_bytes());
             contents.push((
                 PERSON_IDS_ROLE.to_owned(),

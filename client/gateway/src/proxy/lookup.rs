@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
-use candor_client::internal::ParametersExt as _;
-use candor_client::internal::confirm::LABEL_MEMBERS;
+use candor_client::internal::{AnswerIds, ParametersExt as _};
 use candor_client::{Error, FieldsWithParameters, HARDWARE_UNDISCLOSED, Lookup};
 use candor_ledger::entry::MissReason;
+use candor_ledger::internal::revocation::LABEL_MEMBERS;
 
 use crate::cache::{
     CacheKey, CacheLookup, CacheRequest, CachedResponse, Target, UNPINNED, age, scope,
 };
 use crate::config::{CacheSessions, RouteSettings};
 use crate::gateway::Gateway;
-use crate::proxy::call::{CacheStatus, Call};
+use crate::providers::NO_STORE;
+use crate::proxy::call::{CacheStatus, Call, Outcome, Status};
 use crate::semantic::{MatchAttempt, Matcher};
 
 /// Returns the cached response, or notes in `call` how to store a new one. A failed lookup only
@@ -130,6 +131,25 @@ async fn read_match(
         cached.filter(|cached| max_age.is_none_or(|limit| age(&cached.provenance) <= limit));
     attempt.is_served = cached.is_some();
     Ok(cached)
+}
+
+/// Returns the IDs by which a call that a model answered is found among an answer's recipients. A
+/// call that skipped the lookup has them too.
+pub(super) fn answer_ids(gateway: &Gateway, call: &Call, outcome: &Outcome) -> Option<AnswerIds> {
+    let is_cacheable = matches!(call.parsed.bypass_reason, None | Some(NO_STORE));
+    let is_fresh = outcome.status == Status::Ok && outcome.cached.is_none();
+    if !is_cacheable || !is_fresh || call.semantic_role.is_some() || outcome.body.is_truncated() {
+        return None;
+    }
+
+    let key = exact_key(gateway, call, &Target::new(&call.path, &call.request)).ok()?;
+    AnswerIds::of(
+        &gateway.client,
+        &key,
+        &outcome.media_type,
+        outcome.body.bytes(),
+    )
+    .ok()?
 }
 
 /// Builds the call's exact cache key.

@@ -15,10 +15,12 @@ use crate::schemas::personal::CONTENT_DIGESTS;
 use crate::value::json;
 
 /// Fields whose digests are keyed elsewhere, or are of something that is not personal.
-const EXEMPT: [&str; 14] = [
+const EXEMPT: [&str; 16] = [
     "artifact",
+    "candor_answer",
     "candor_earlier_fingerprint",
     "candor_persons",
+    "candor_request",
     "erasure_target",
     "fingerprint",
     "mandate",

@@ -376,7 +376,11 @@ fn is_bookkeeping(name: &str, value: &Value) -> bool {
         field::CANDOR_MODELS,
         field::CANDOR_QUALIFIED_TOOLS,
     ];
+    let digests = [field::CANDOR_ANSWER, field::CANDOR_REQUEST];
     match value {
+        Value::String(text) if digests.iter().any(|field| field.name() == name) => {
+            TaggedDigest::parse(text).is_ok()
+        }
         Value::Bool(_) => flags.iter().any(|flag| flag.name() == name),
         Value::String(text) => {
             texts.iter().any(|field| field.name() == name)

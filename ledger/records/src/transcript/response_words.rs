@@ -3,6 +3,8 @@
 
 use serde_json::Value;
 
+use super::{Content, Part, role};
+
 /// The members that lead to the words, or have them.
 const WORDS: [&str; 15] = [
     "candidates",
@@ -39,6 +41,38 @@ pub fn of(bytes: &[u8]) -> Option<String> {
 
     let mut words = Vec::new();
     collect(&body, &mut words);
+    (!words.is_empty()).then(|| words.join("\n"))
+}
+
+/// Like [`of`], for a provider's stream.
+pub fn of_stream(media_type: &str, bytes: &[u8]) -> Option<String> {
+    let is_stream = match media_type.split(';').next()?.trim() {
+        "application/vnd.amazon.eventstream" | "application/x-ndjson" | "text/event-stream" => true,
+        // Gemini sends an array of responses.
+        "application/json" if bytes.trim_ascii_start().starts_with(b"[") => {
+            let chunks: Vec<Value> = serde_json::from_slice(bytes).ok()?;
+            chunks
+                .iter()
+                .any(|chunk| chunk.pointer("/candidates/0/content").is_some())
+        }
+        _ => false,
+    };
+    if !is_stream {
+        return None;
+    }
+
+    let mut words = Vec::new();
+    for block in Content::new(role::ANSWER, media_type, bytes).read_response() {
+        match block.part {
+            Part::Text(text) | Part::Data { text, .. } => words.push(text),
+            Part::Tool(tool) => {
+                words.push(tool.name);
+                words.extend(tool.arguments.map(|text| compact(&text.into())));
+            }
+            Part::File { .. } => return None,
+            Part::Reasoning(_) | Part::Reference(_) => {}
+        }
+    }
     (!words.is_empty()).then(|| words.join("\n"))
 }
 
@@ -87,7 +121,27 @@ fn compact(arguments: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::of;
+    use super::{of, of_stream};
+
+    #[test]
+    fn a_stream_has_the_words_of_the_whole_response() {
+        let call =
+            r#"{"index":0,"id":"ID","function":{"name":"f","arguments":"{\"b\": 1, \"a\": 2}"}}"#;
+        for message in [
+            r#"{"content":"No."}"#.to_owned(),
+            format!(r#"{{"tool_calls":[{call}]}}"#),
+        ] {
+            let whole = format!(r#"{{"choices":[{{"message":{message}}}]}}"#);
+            let chunk = format!(
+                r#"{{"choices":[{{"index":0,"delta":{message},"finish_reason":"stop"}}]}}"#
+            );
+            let stream = format!("data: {chunk}\n\ndata: [DONE]\n\n").replace("ID", "other");
+
+            let words = of_stream("text/event-stream", stream.as_bytes());
+            assert_eq!(words, of(whole.as_bytes()));
+            assert!(words.is_some());
+        }
+    }
 
     #[test]
     fn only_what_the_model_said_tells_two_responses_apart() {

@@ -337,8 +337,13 @@ pub(super) fn write_violations(
         } else {
             "recorded"
         };
+        let exception = if selection.bundle.layout() >= Layout::V7 {
+            ", unless a decider ignored a review"
+        } else {
+            ""
+        };
         let text = format!(
-            "The operator retracted {} of {} as wrongly {added}, and no figure above counts them. \
+            "The operator retracted {} of {} as wrongly {added}, and no figure above counts them{exception}. \
              Cases in which they showed a violation: {}.",
             counted(retracted.records, "record"),
             counted(retracted.cases, "case"),

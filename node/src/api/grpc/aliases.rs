@@ -3,10 +3,12 @@
 //! The rules bar an output by its digest, under one fingerprint. But one answer to one request has
 //! another digest in each form, and another fingerprint under each tenant key. Only the client can
 //! compute those names, and it sends them with the result, so that a bar outlives a key rotation.
+//! It also sends the [ID of the answer](revocation), which is the same for every credential.
 
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::revocation;
 use candor_ledger::rules::{
     self, Effective, Key, Record, ResultRecord, ResultStatus, Set, StateView as _, StoredResult,
 };
@@ -79,7 +81,10 @@ impl<E: Env> Api<E> {
         let fingerprint = convert::fingerprint(&alias.fingerprint, "aliases.fingerprint")?;
         let record = rules::lookup(&*self.ledger.state.read(), tenant, fingerprint)?;
         let Some(record) = record.filter(|record| record.kind.is_some()) else {
-            return Ok(None);
+            if !alias.output_hash.is_empty() {
+                return Ok(None);
+            }
+            return self.find_bar(call, fingerprint).await;
         };
 
         if alias.output_hash.is_empty() {
@@ -108,6 +113,23 @@ impl<E: Env> Api<E> {
                 Ok(erasure.await?.map(|seq| (ResultState::Erased, seq)))
             }
         }
+    }
+
+    /// Returns the record that bars the answer with this ID, if one stands.
+    async fn find_bar(&self, call: &Call, answer: Fingerprint) -> Result<Found, ApiError> {
+        let subject = revocation::subject(answer);
+        let tenant = &call.principal.tenant;
+        let lifecycle = rules::lifecycle(&*self.ledger.state.read(), tenant, &subject)?;
+
+        let mut next = lifecycle.map(|lifecycle| lifecycle.last);
+        while let Some(seq) = next {
+            let entry = parse_entry(&self.read_entry(call, seq).await?)?;
+            if let Some(is_bar) = revocation::is_bar(&entry) {
+                return Ok(is_bar.then_some((ResultState::Revoked, seq)));
+            }
+            next = entry.subject_prev;
+        }
+        Ok(None)
     }
 
     /// Returns the entry that erased `output` as a result of this fingerprint. The erasure of an

@@ -4,6 +4,7 @@
 //! approval, an evaluation or a review is always admitted, because refusing it would hide the event.
 
 use candor_ledger::canonical::{self, Value};
+use candor_ledger::internal::revocation;
 use candor_ledger::rules::roles::{self, NOW, Role, Roles};
 use candor_ledger::rules::{self, HOLD_KIND, Operation, erasure_request, privileged, settings};
 use candor_proto::record_v1::RecordItem;
@@ -18,7 +19,7 @@ use crate::error::{ApiError, ErrorCode};
 
 /// Returns whether a record may need a role. Records of most kinds are not even parsed.
 pub(super) fn needs_role(item: &RecordItem) -> bool {
-    if item.kind == erasure_request::KIND || item.kind == HOLD_KIND {
+    if [erasure_request::KIND, HOLD_KIND, revocation::KIND].contains(&item.kind.as_str()) {
         return true;
     }
     if privileged::role(&item.kind, |_| None).is_none() {
@@ -40,6 +41,9 @@ fn invited_task(operation: &Operation) -> Option<(&'static [Role], &'static str)
         }
         Operation::AddRecord(add) if erasure_request::is_request(&add.subject, &add.kind) => {
             Some((&[Role::Erase], "erase"))
+        }
+        Operation::AddRecord(add) if add.kind == revocation::KIND => {
+            Some((&[Role::Retract], "change cached answers"))
         }
         Operation::Erase(_) => Some((&[Role::Erase], "erase")),
         Operation::Revoke(_)

@@ -8,7 +8,7 @@ use candor_ledger::rules::{RECORD_VERSION, StateDigest};
 
 /// The version of the encoding, and of the names under which entries are indexed. A store with
 /// another version is rebuilt from the ledger.
-const VERSION: u8 = 6;
+const VERSION: u8 = 7;
 
 /// Identifies a set of records by their digest and by the ledger prefix that they derive from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -50,7 +50,7 @@ struct PlainMap {
     /// Earlier outputs of a request that may be barred. Before the upgrade a refresh is a revocation,
     /// and a revocation may reach the request's result under an earlier key.
     replaced: BTreeSet<(Key, String)>,
-    /// What retention has erased before the upgrade, and so before outputs had salts.
+    /// What was erased by retention or with a recipient before the upgrade, and so before outputs had salts.
     without_salt: BTreeSet<(Key, String)>,
     /// The stored outputs that are erased, by request or by retention.
     gone: BTreeSet<[u8; 32]>,
@@ -209,8 +209,9 @@ impl Trial {
         {
             0 => format!("{SAID} for {key:?}"),
             number @ 1..3 => format!("{number} for {key:?}"),
-            3 => "approved".to_owned(),
-            _ => "declined".to_owned(),
+            // A revocation reaches the same words from every version.
+            3 => format!("approved by {}", key.1),
+            _ => format!("declined by {}", key.1),
         };
         let mut options = ComputeOptions::default();
         options.refresh = refresh;
@@ -361,10 +362,12 @@ impl Trial {
         let served = self.served(key).await.map(|(.., hash)| hash);
         let erased = self.run_erasure(&case).await;
         if let Some(hash) = output.filter(|hash| erased.contains(hash)) {
-            let kept = self.map.served.get(&key).cloned();
-            self.note_request(key, words, hash);
-            if served != Some(hash) {
-                self.map.served.extend(kept.map(|words| (key, words)));
+            self.map.gone.insert(hash);
+            if served == Some(hash) {
+                self.map.served.remove(&key);
+            }
+            if !self.is_upgraded {
+                self.map.without_salt.insert((key, words));
             }
         }
     }
@@ -377,7 +380,7 @@ impl Trial {
         erased.iter().map(|value| value.digest).collect()
     }
 
-    /// An erasure on request bars the bytes, which a provider never repeats.
+    /// An erasure of the output itself bars the bytes, which a provider never repeats.
     fn note_request(&mut self, key: Key, words: String, hash: [u8; 32]) {
         self.map.served.remove(&key);
         self.map.gone.insert(hash);

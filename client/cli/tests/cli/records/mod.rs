@@ -17,6 +17,7 @@ use candor_local::{Cluster, WAIT_TIMEOUT};
 use candor_node::api::principal::Right;
 
 mod agreement;
+mod answer_property;
 mod cache_property;
 mod cached_results;
 mod completeness;

@@ -1,6 +1,6 @@
 //! Finds cached outputs, shows the words and the recipients of one, and revokes it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, bail, ensure};
 use askama::Template;
@@ -15,7 +15,7 @@ use candor_ledger::entry::{Body, Entry, Model, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
-use candor_ledger::internal::{is_export, name_problem};
+use candor_ledger::internal::{is_export, name_problem, revocation};
 use candor_records::import::file::spreadsheet;
 use candor_records::transcript::{Content, role};
 use candor_runtime::now;
@@ -110,6 +110,7 @@ struct CachedOutput {
     hits: u64,
     last_hit: String,
     state: &'static str,
+    is_erased: bool,
 }
 
 /// The use of a cached answer, according to the replica.
@@ -286,7 +287,7 @@ async fn read_words(
     fingerprint: Fingerprint,
     answer: &CachedOutput,
 ) -> Result<String, String> {
-    if answer.state == "Erased" {
+    if answer.is_erased {
         return Err("The output is erased.".to_owned());
     }
 
@@ -389,17 +390,12 @@ pub(super) async fn revoke(
             0 => String::new(),
             count => format!(" So are its copies under other fingerprints: {count}."),
         };
-        let mut text = format!(
+        let text = format!(
             "The answer is revoked, and will not be served again.{others} Recorded in entry {}, \
              by {}. Those who were served it are not notified.",
             entry.seq,
             Frame::current().person(&entry.actor)
         );
-        if revoked.is_of_gateway {
-            text.push_str(
-                " Callers with another API key may have a cache of their own, which is unchanged.",
-            );
-        }
         Ok(match revoked.failure {
             None => Outcome::new(Status::Ok, text),
             Some(error) => Outcome::new(
@@ -639,6 +635,7 @@ impl CachedOutput {
             });
         }
 
+        Self::apply_bars(tables, &mut answers).await?;
         Self::apply_shared_changes(tables, &mut answers).await?;
         Ok(answers)
     }
@@ -672,7 +669,38 @@ impl CachedOutput {
             hits: 0,
             last_hit: String::new(),
             state: if expires > now() { "Active" } else { "Expired" },
+            is_erased: false,
         })
+    }
+
+    /// Marks the outputs that were revoked when they were no longer served, which only a record says.
+    async fn apply_bars(tables: &Tables, answers: &mut [Self]) -> anyhow::Result<()> {
+        let sql = format!(
+            "SELECT subject, field(line, 'action'), field(line, 'stored_in') FROM entries
+             WHERE kind = '{}' ORDER BY seq",
+            revocation::KIND
+        );
+        let mut barred = BTreeMap::<String, Vec<Seq>>::new();
+        let add = |[answer, action, write]: [Option<&str>; 3]| {
+            let writes = barred
+                .entry(answer.unwrap_or_default().to_owned())
+                .or_default();
+            if action == Some(revocation::REINSTATE) {
+                writes.clear();
+            } else {
+                writes.push(Seq(count(write)?));
+            }
+            Ok(())
+        };
+        tables.each_row(&sql, Vec::new(), add).await?;
+
+        let barred: BTreeSet<_> = barred.into_values().flatten().collect();
+        for answer in answers {
+            if barred.contains(&answer.write_seq) {
+                answer.state = "Revoked";
+            }
+        }
+        Ok(())
     }
 
     /// Applies the entries about other subjects: an erasure of the same bytes, and a superseded
@@ -699,8 +727,14 @@ impl CachedOutput {
                 // A model with an earlier entry was reinstated before the write.
                 let has_ended = subject == Some(&model) && seq > answer.write_seq;
                 if erased == Some(&answer.output) {
-                    answer.state = "Erased";
-                } else if erased.is_none() && has_ended && answer.is_revocable() {
+                    answer.is_erased = true;
+                    if answer.is_revocable() {
+                        answer.state = "Erased";
+                    }
+                } else if erased.is_none()
+                    && has_ended
+                    && ["Active", "Expired"].contains(&answer.state)
+                {
                     answer.state = "Superseded";
                 }
             }
@@ -709,9 +743,9 @@ impl CachedOutput {
         tables.each_row(&sql, Vec::new(), apply).await
     }
 
-    /// An expired answer may still be in use, and could be stored again.
+    /// An answer that is no longer served may still be in use, and could be stored again.
     fn is_revocable(&self) -> bool {
-        ["Active", "Expired"].contains(&self.state)
+        self.state != "Revoked"
     }
 
     fn class(&self) -> &'static str {

@@ -145,6 +145,10 @@ fn read_common(body: &Value, response: &mut ParsedResponse) {
         response.billing.read_figures(body.at("usage"));
     }
     response.billing.set_tier(body.text("service_tier"));
+
+    // A retry may get the verdict that this response lacks.
+    let has_failed = |side| body.at("moderation").at(side).text("type") == Some("error");
+    response.expect_known(!has_failed("input") && !has_failed("output"));
 }
 
 /// Reads a `usage` object. The input includes the cached tokens, even where `LiteLLM` repeats them

@@ -145,10 +145,17 @@ pub fn retracted_violations_under(
     let mut remaining: BTreeSet<_> = violations(&unretracted)
         .map(|finding| slot(&finding))
         .collect();
-    let ignored = ignored_reviews(revision, case, approvals, approvers);
-    remaining.extend(ignored.iter().map(slot));
+    if has_use(&unretracted) {
+        let ignored = ignored_reviews(revision, case, approvals, approvers);
+        remaining.extend(ignored.iter().map(slot));
+    }
     let removed = violations(case).filter(|finding| !remaining.contains(&slot(finding)));
     removed.collect()
+}
+
+fn has_use(entries: &[&Entry]) -> bool {
+    let mut records = entries.iter().filter_map(|entry| Record::of(entry));
+    records.any(Record::is_model_use)
 }
 
 /// Judges all of these entries, whether they are retracted or not.

@@ -172,6 +172,7 @@ fields! {
     BLOCK_VERDICT: BlockVerdict = "verdict", "Whether the bound is within the budget";
     CALL_ID: Text = "call_id", "The `call_id` of several kinds";
     CANDOR_ACTION: Json = "candor_action", "Keyed digests by which a gateway recognises other reports of a call";
+    CANDOR_ANSWER: Text = "candor_answer", "Keyed digest of a cacheable request and the words that it got";
     CANDOR_ERASABLE: List = "candor_erasable", "Names of the schema's fields whose values are stored as erasable content";
     CANDOR_EVALUATIONS: List = "candor_evaluations", "Whether each metric passed, if `evaluations` is stored as erasable content";
     CANDOR_KEY: Text = "candor_key", "Id of the tenant key that the record was written with. Only the SDK sets it";
@@ -179,6 +180,7 @@ fields! {
     CANDOR_MODELS: List = "candor_models", "Further models that answered a call, each with its usage and cost";
     CANDOR_PERSONS: List = "candor_persons", "Pseudonyms of the persons after the first. Only the SDK sets it";
     CANDOR_QUALIFIED_TOOLS: List = "candor_qualified_tools", "The requested tools that have a namespace, as `namespace.name`";
+    CANDOR_REQUEST: Text = "candor_request", "Digest of a cacheable request, without its credential";
     CANDOR_RULE: Text = "candor_rule", "Rule that turned the score into the decision";
     CANDOR_RUN: Text = "candor_run", "Id of the call of a wrapped model that wrote the record";
     CANDOR_SCHEMA: Flag = "candor_schema", "Whether the tool is only a schema for structured output";

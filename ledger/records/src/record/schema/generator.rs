@@ -28,15 +28,17 @@ const OTHER_KINDS: [&str; 6] = [
 
 /// The constant, type, name and title of their fields, and of the members of other fields.
 #[rustfmt::skip]
-const OTHER_FIELDS: [[&str; 4]; 30] = [
+const OTHER_FIELDS: [[&str; 4]; 32] = [
     ["ASSIGNEE", "Text", "assignee", "New owner of a finding"],
     ["BASIS", "Text", "basis", "Identifier of the facts on which a finding was closed"],
     ["CANDOR_ACTION", "Json", "candor_action", "Keyed digests by which a gateway recognises other reports of a call"],
+    ["CANDOR_ANSWER", "Text", "candor_answer", "Keyed digest of a cacheable request and the words that it got"],
     ["CANDOR_ERASABLE", "List", "candor_erasable", "Names of the schema's fields whose values are stored as erasable content"],
     ["CANDOR_EVALUATIONS", "List", "candor_evaluations", "Whether each metric passed, if `evaluations` is stored as erasable content"],
     ["CANDOR_LIVE", "Flag", "candor_live", "Whether a retraction also covers records that no import added"],
     ["CANDOR_MODELS", "List", "candor_models", "Further models that answered a call, each with its usage and cost"],
     ["CANDOR_QUALIFIED_TOOLS", "List", "candor_qualified_tools", "The requested tools that have a namespace, as `namespace.name`"],
+    ["CANDOR_REQUEST", "Text", "candor_request", "Digest of a cacheable request, without its credential"],
     ["CANDOR_RULE", "Text", "candor_rule", "Rule that turned the score into the decision"],
     ["CANDOR_RUN", "Text", "candor_run", "Id of the call of a wrapped model that wrote the record"],
     ["CANDOR_SCHEMA", "Flag", "candor_schema", "Whether the tool is only a schema for structured output"],
