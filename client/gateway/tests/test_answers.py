@@ -254,17 +254,14 @@ class Owners(Served):
 
         command = ["cache", "recipients", client.fingerprint(fields), "--out", "all.csv"]
         self.assertEqual(
-            [line.partition(", for")[0] for line in self.ledger.run(*command).splitlines()[:3]],
-            [
-                "2 calls received version 1, which is revoked",
-                "1 call received version 2",
-                "1 call got a fresh answer, which was not cached",
-            ],
+            [line.partition(", for")[0] for line in self.ledger.run(*command).splitlines()[:2]],
+            ["3 calls received version 1, which is revoked", "1 call received version 2"],
         )
         rows = csv.DictReader((self.ledger.folder / "all.csv").read_text().splitlines())
-        self.assertEqual([row["answer"] for row in rows], ["revoked", "revoked", "fresh", "cached"])
+        self.assertEqual([row["answer"] for row in rows], ["revoked"] * 3 + ["cached"])
         listed = json.loads(self.ledger.run(*command, "--of-version=1", "--output=json"))
-        self.assertEqual([row["decision"] for row in listed["deliveries"]], ["claim-1", "claim-2"])
+        cases = [row["decision"] for row in listed["deliveries"]]
+        self.assertEqual(cases, ["claim-1", "claim-2", "claim-3"])
 
     def await_fingerprint(self, person):
         """Waits until the person's answer is recorded and cached."""

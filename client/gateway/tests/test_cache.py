@@ -48,9 +48,11 @@ class Cache(unittest.TestCase):
 
     def setUp(self):
         self.model = uuid.uuid4().hex
+        # To this prompt, the upstream never gives the same words twice.
+        self.prompt = "count"
 
     def send(self, to="main", headers=None, **fields):
-        body = {"model": self.model, "messages": [{"role": "user", "content": "count"}], **fields}
+        body = {"model": self.model, "messages": [{"role": "user", "content": self.prompt}], **fields}
         response = self.http.post(f"/r/{to}/v1/chat/completions", json=body, headers=headers)
         self.assertEqual(response.status_code, 200, response.text)
         return response
@@ -90,6 +92,7 @@ class Cache(unittest.TestCase):
             wait_for(lambda fresh=fresh: self.send().json() == fresh, lambda: "it was not replaced")
 
     def test_a_revocation_reaches_both_forms_and_lists_everybody_who_got_either(self):
+        self.prompt = "greet"
         for person, stream in [("ann", False), ("bo", True), ("cy", True), ("=di", False)]:
             last = self.send(user=person, stream=stream)
         fingerprint = last.headers["x-candor-fingerprint"]
@@ -108,6 +111,31 @@ class Cache(unittest.TestCase):
         run("cache", "reinstate", fingerprint, "--reason", "right")
         self.assertEqual(self.outcomes(1) + self.outcomes(1, stream=True), ["hit"] * 2)
 
+    def test_a_revocation_and_its_list_cover_every_key_and_the_calls_that_skip_the_cache(self):
+        self.prompt = "greet"
+
+        def ask(person, key, **headers):
+            headers = {"authorization": f"Bearer {key}", "x-candor-person": person, **headers}
+            return self.send(headers=headers).headers
+
+        ask("ann", "web")
+        fingerprint = ask("bo", "web")["x-candor-fingerprint"]
+        ask("cy", "mobile")
+        self.assertEqual(ask("di", "mobile")["x-candor-cache"], "hit")
+        ask("ed", "mobile", **{"cache-control": "no-store"})
+        self.gateway.wait_until_recorded()
+        run("cache", "revoke", fingerprint, "--reason", "wrong")
+        later = [ask("fay", key)["x-candor-cache"] for key in ["mobile", "new"] * 2]
+        self.assertEqual(later, ["miss"] * 4)
+
+        self.gateway.wait_until_recorded()
+        listed = run("cache", "recipients", fingerprint, "--of-version=1", "--output=json")
+        persons = [call["persons"][0] for call in json.loads(listed)["deliveries"]]
+        self.assertCountEqual(persons, ["ann", "bo", "cy", "di", "ed", *["fay"] * 4])
+
+    def test_an_answer_that_is_not_the_required_json_is_not_cached(self):
+        self.assertEqual(self.outcomes(response_format={"type": "json_object"}), ["miss"] * 2)
+
     def test_a_version_that_a_person_retired_is_cached_only_after_its_reinstatement(self):
         self.send()
         fingerprint = self.send().headers["x-candor-fingerprint"]
@@ -121,6 +149,7 @@ class Cache(unittest.TestCase):
         wait_for(lambda: self.outcomes(1) == ["hit"], lambda: "it is not cached again")
 
     def test_a_revocation_holds_when_the_provider_returns_to_its_version(self):
+        self.prompt = "greet"
         self.model = f"changing-{self.model}"
 
         def cached(seed):

@@ -150,10 +150,9 @@ class Faults(unittest.TestCase):
         self.assertNotEqual(fresh.json()["choices"], first.json()["choices"])
         self.assertIn("read_hit", run("auditlog", fingerprint, "--output", "json"))
 
-        self.send(headers={"cache-control": "no-cache"})
-        self.assert_misses(2, self.send(), self.send())
+        self.assertEqual(self.send().json()["choices"], fresh.json()["choices"])
         run("cache", "reinstate", fingerprint, "--reason", "it was right")
-        self.assertEqual(self.send().json()["choices"], first.json()["choices"])
+        self.assertEqual(self.send().json()["choices"], fresh.json()["choices"])
 
     def test_identical_concurrent_calls_reach_the_provider_once(self) -> None:
         """Daily-Nerd/daimon 532."""

@@ -143,13 +143,13 @@ impl Client {
 
         // First, so that no failure of the rest can leave this result as it was.
         let requested = self.change_result(fingerprint, output, request).await;
-        match &requested {
+        let stays_revoked = match &requested {
+            Ok(_) => false,
             // An output that is no longer served may still have its answer elsewhere, or later.
-            Err(Error::Refused { reason, .. })
-                if request.op == Op::CacheRevoke || reason == "not_revoked" => {}
+            Err(Error::Refused { .. }) if request.op == Op::CacheRevoke => false,
+            Err(Error::Refused { reason, .. }) => reason != "not_revoked",
             Err(error) => return Err(error.clone()),
-            Ok(_) => {}
-        }
+        };
 
         let mut spread = Spread::new(self, request);
         let mut version = None;
@@ -168,7 +168,8 @@ impl Client {
                 .filter(|event| event.entry.op() == request.op)
                 .cloned();
 
-            if version.is_none() {
+            // A provider never repeats its bytes, so at a gateway only the bar on the words matters.
+            if version.is_none() || (stays_revoked && !is_of_gateway) {
                 return Ok(());
             }
             spread.run(&trail, output).await

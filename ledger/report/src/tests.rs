@@ -49,17 +49,17 @@ const RELEASED_SOURCES: [(&str, &str); 17] = [
     ("schemas/json/inference-1.json", "75d95b2ee166"),
     ("records/src/case/mod.rs", "83fe292b7111"),
     ("records/src/record/lifecycle.rs", "854a14c8e5a5"),
-    ("records/src/judge/mandate", "4f98cf63c087"),
+    ("records/src/judge/mandate", "2135be8fd046"),
     ("records/src/record/retraction.rs", "3b0b00f6f5e1"),
     ("records/src/case/review.rs", "4ed63189b7e4"),
     ("records/src/record/schema/types.rs", "4fd523833fab"),
     ("records/src/judge/timeline", "5447d01ddbae"),
     ("records/src/transcript", "881e564f74f9"),
     ("records/src/record/view.rs", "4691b4c9e099"),
-    ("report/src/cases.rs", "abe5b174f981"),
+    ("report/src/cases.rs", "39ea764901ad"),
     ("report/src/contents/case.rs", "0cbb8a3a25aa"),
-    ("report/src/judge.rs", "489a8a637cb9"),
-    ("report/src/page", "e00f4fc2ee69"),
+    ("report/src/judge.rs", "f6dac6d26c70"),
+    ("report/src/page", "3931a103c007"),
 ];
 
 fn path(relative: &str) -> PathBuf {

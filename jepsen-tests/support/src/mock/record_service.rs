@@ -1,4 +1,4 @@
-//! The mock cluster's record services, which search by one decision or one trace.
+//! The mock cluster's record services, which search by one decision, trace or person.
 
 use candor_ledger::entry::Body;
 use candor_ledger::rules::{self, Index};
@@ -18,9 +18,11 @@ impl RecordService for Node {
         rpc: Rpc<wire::FindRequest>,
     ) -> Result<Response<wire::FindResponse>, Status> {
         let rpc = rpc.into_inner();
-        let others = [&rpc.person, &rpc.model, &rpc.actor];
+        let others = [&rpc.model, &rpc.actor];
         let name = match (rpc.decision.is_empty(), rpc.trace_id.is_empty()) {
             _ if others.iter().any(|name| !name.is_empty()) => None,
+            (true, true) if !rpc.person.is_empty() => Some((Index::Person, rpc.person)),
+            _ if !rpc.person.is_empty() => None,
             (false, true) => Some((Index::Decision, rpc.decision)),
             (true, false) => Some((Index::Trace, rpc.trace_id)),
             _ => None,

@@ -276,7 +276,8 @@ impl Trial {
             for other in &self.calls {
                 let is_recipient = other.answer == call.answer;
                 if other.key == call.key || !is_recipient {
-                    let (asked, other) = (&call.case, &other.case);
+                    let asked = &call.case;
+                    let other = &other.case;
                     assert_eq!(
                         listed.contains(other),
                         is_recipient,
