@@ -224,7 +224,7 @@ class Owners(Served):
 
         client.erase_decision("quote-6", reason="request", approver="dpo")
         self.decide(client, "quote-7", "flood", "deny-flood")
-        self.assertIsNone(client.get_verified(alone))
+        self.assertEqual(client.get_verified(alone), "deny-flood")
 
     def test_a_call_proves_its_own_answer_until_the_output_itself_is_erased(self):
         client = self.ledger.client

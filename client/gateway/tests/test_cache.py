@@ -134,7 +134,9 @@ class Cache(unittest.TestCase):
         self.assertCountEqual(persons, ["ann", "bo", "cy", "di", "ed", *["fay"] * 4])
 
     def test_an_answer_that_is_not_the_required_json_is_not_cached(self):
-        self.assertEqual(self.outcomes(response_format={"type": "json_object"}), ["miss"] * 2)
+        options = {"response_format": {"type": "json_object"}}
+        self.assertEqual(self.outcomes(to="scripted", **options), ["miss", "miss"])
+        self.assertEqual(self.outcomes(to="main", **options), ["miss", "hit"])
 
     def test_a_version_that_a_person_retired_is_cached_only_after_its_reinstatement(self):
         self.send()

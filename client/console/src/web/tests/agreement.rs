@@ -82,7 +82,6 @@ fn cases_rated(verdict: &str) -> BTreeSet<&'static str> {
 #[test]
 fn the_page_sql_a_report_a_law_a_persons_verdict_and_an_expiry_count_the_same_violations() {
     with_ledger(async |ledger| {
-        ledger.write("approvers", "risk");
         ledger.allow_expiry(&json!({"rule": [{"name": "loans", "days": 0, "category": "loan"}]}));
         let mandate = json!({
             "outcomes": {"approved": ["paid_out"], "declined": ["refusal_sent"]},
