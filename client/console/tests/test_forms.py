@@ -87,6 +87,12 @@ class Forms(Desk):
         self.assertEqual(self.actions("paid"), ["override"])
         self.assertIn("declined (the model: approved)", text(self.open("/cases?case=paid", maria)))
 
+        # The payout came before the override, so the case waits until something undoes it.
+        queue = "/queries/waiting-for-review?format=csv"
+        wait_until(lambda: "paid" in self.html(queue))
+        self.client.add("paid", {"action": "declined"}, kind="outcome")
+        wait_until(lambda: "paid" not in self.html(queue))
+
     def the_queue_has_each_case_once_and_keeps_it_in_view(self, maria):
         self.approve("talk", other='{"requires": {"records": [{"kind": "review"}]}}')
         call = {"model": "talk", "model_version": "1"}

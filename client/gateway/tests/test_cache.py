@@ -52,7 +52,8 @@ class Cache(unittest.TestCase):
         self.prompt = "count"
 
     def send(self, to="main", headers=None, **fields):
-        body = {"model": self.model, "messages": [{"role": "user", "content": self.prompt}], **fields}
+        messages = [{"role": "user", "content": self.prompt}]
+        body = {"model": self.model, "messages": messages, **fields}
         response = self.http.post(f"/r/{to}/v1/chat/completions", json=body, headers=headers)
         self.assertEqual(response.status_code, 200, response.text)
         return response

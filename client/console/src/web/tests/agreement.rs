@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use candor_ledger::internal::expiry::VIOLATION;
+use candor_ledger::rules::roles;
 use candor_records::judge::expiry::Verdicts;
 use serde_json::{Value, json};
 
@@ -82,6 +83,10 @@ fn cases_rated(verdict: &str) -> BTreeSet<&'static str> {
 #[test]
 fn the_page_sql_a_report_a_law_a_persons_verdict_and_an_expiry_count_the_same_violations() {
     with_ledger(async |ledger| {
+        ledger.add(json!({
+            "id": roles::DECISION, "kind": roles::KIND, "by": "root",
+            "action": "grant", "holder": "risk", "role": "approve",
+        }));
         ledger.allow_expiry(&json!({"rule": [{"name": "loans", "days": 0, "category": "loan"}]}));
         let mandate = json!({
             "outcomes": {"approved": ["paid_out"], "declined": ["refusal_sent"]},
