@@ -30,18 +30,21 @@ pub(crate) mod answers;
 mod bars;
 mod batch;
 mod call_record;
+mod call_revocation;
 pub(crate) mod compute;
 mod convert;
 pub(crate) mod export;
 pub(crate) mod flight;
 mod identity;
 mod link;
+mod model_names;
 pub(crate) mod models;
 pub(crate) mod outputs;
 mod prepared;
 pub(crate) mod recipients;
 mod related;
 pub(crate) mod revocation;
+pub(crate) mod revoked;
 mod send;
 mod spread;
 mod status;
@@ -74,20 +77,28 @@ impl Client {
     /// Caches an output under the fingerprint of `fields` for `ttl`, and waits until the write is
     /// sealed.
     ///
+    /// If another caller was first with a different output, that one stays. The conflict is recorded,
+    /// and [`Attested::is_conflict`] says so.
+    ///
     /// A timeout between commit and seal is not an error: [`Recorded::sealed`] is then `None`, and
     /// [`Client::receipt`] can fetch the proof later.
     ///
     /// # Errors
-    /// [`Error::Conflict`] if a different output is cached under the fingerprint,
-    /// [`Error::Refused`] if the result's state forbids the write, and [`Error::OutcomeUnknown`] if
-    /// no node confirmed the outcome.
+    /// [`Error::Refused`] if the output is barred or its model is retired, and
+    /// [`Error::OutcomeUnknown`] if no node confirmed the outcome.
     pub async fn set_attested(
         &self,
         fields: &impl Fields,
         output: impl AsRef<[u8]>,
         ttl: Duration,
     ) -> Result<Attested, Error> {
-        self.set(fields, output, ttl, SetOptions::default()).await
+        self.offer(SetItem::new(fields, output, ttl)?).await
+    }
+
+    /// Like [`Client::set_attested`], under the item's own options.
+    pub(crate) async fn offer(&self, mut item: SetItem) -> Result<Attested, Error> {
+        item.accepts_conflict = true;
+        self.store(item).await
     }
 
     /// Like [`Client::get_verified`], but takes options and reports the reason for a miss.
@@ -174,10 +185,10 @@ impl Client {
         Ok(call.await?.value)
     }
 
-    /// Like [`Client::set_attested`], but takes options.
+    /// Like [`Client::set_attested`], but takes options, and fails unless this output is cached.
     ///
     /// # Errors
-    /// See [`Client::set_attested`].
+    /// [`Error::Conflict`] if a different one is. See [`Client::set_attested`] for the rest.
     pub async fn set(
         &self,
         fields: &impl Fields,

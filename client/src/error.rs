@@ -233,6 +233,7 @@ fn explain_refusal(reason: &str) -> &'static str {
     match reason {
         "model_superseded" => ": that version of the model is retired",
         "output_mismatch" => ": another output has replaced that one, which is no longer served",
+        "output_revoked" => ": that answer was revoked, so compute another, or reinstate it",
         "successor_absent" => ": nothing is cached under the successor",
         "successor_circular" => {
             ": the successor was itself replaced by this; to roll a model back, reinstate it first"

@@ -16,6 +16,7 @@ use candor_records::record::credentials;
 use candor_records::record::view::Record;
 
 use crate::anchor::AnchorOptions;
+use crate::cache::revoked::{revocation_evidence, revoked_answers};
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::batch_read::{Access, Wanted};
@@ -67,6 +68,8 @@ impl Client {
 
         let mut cases = cases_to_export(self, Verb::Evidence, &subject).await?;
         gaps.append(&mut cases.left_out);
+        let trails: Vec<_> = cases.further.iter().chain([&cases.first]).collect();
+        let revocations = revocation_evidence(self, &trails, anchors).await?;
         let mut set = EvidenceSet::from(
             self.prove_trail(cases.first, with_contents, anchors)
                 .await?,
@@ -74,6 +77,7 @@ impl Client {
         for trail in cases.further {
             set.push(self.prove_trail(trail, with_contents, anchors).await?);
         }
+        set.extend(revocations);
         Ok((set, gaps))
     }
 
@@ -108,6 +112,10 @@ impl Client {
         }
         for gap in cases.left_out {
             tracing::warn!("the evidence does not cover {gap}");
+        }
+        let entries = cases.first.entries.iter().map(|event| &event.entry);
+        for answer in revoked_answers(self, &entries.collect::<Vec<_>>()).await? {
+            tracing::warn!("{} Only `evidence_of` includes that.", answer.describe());
         }
         self.prove_trail(cases.first, true, anchors).await
     }

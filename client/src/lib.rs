@@ -164,6 +164,7 @@ pub use response::page::PageError;
 pub use response::point_in_time::{PastLookup, PastOutcome, PastTrail, PastValue};
 pub use response::recorded::{Attested, RecordContent, Recorded, Revoked, Sealed};
 pub use response::report::{ComplianceReport, Counts};
+pub use response::revoked::RevokedAnswer;
 pub use response::story::{Chapter, Step, Story};
 pub use response::trail::{AuditTrail, TrailEntry};
 pub use retract::preview::{RetractionPreview, RetractionTarget};

@@ -8,5 +8,6 @@ pub(crate) mod page;
 pub(crate) mod point_in_time;
 pub(crate) mod recorded;
 pub(crate) mod report;
+pub(crate) mod revoked;
 pub(crate) mod story;
 pub(crate) mod trail;

@@ -9,6 +9,8 @@ use candor_verify::canonical::{self, Value};
 use candor_verify::entry::{Body, Entry, Subject};
 use candor_verify::fingerprint::{ExactFields, Fingerprint, FingerprintFields};
 
+use crate::rules::allowed::REFRESH_REASON;
+
 /// The kind of the records that bar an answer, and that lift the bar.
 pub const KIND: &str = "candor.revocation";
 
@@ -53,7 +55,12 @@ pub fn request_of(fields: &FingerprintFields) -> Option<Fingerprint> {
 
 /// Returns the subject of an answer's records. Its prefix keeps them from expiring.
 pub fn subject(answer: Fingerprint) -> Subject {
-    Subject::Decision(format!("{KIND}.{}", answer.to_hex()))
+    Subject::Decision(case_id(answer))
+}
+
+/// Returns the decision ID in that [`subject`].
+pub fn case_id(answer: Fingerprint) -> String {
+    format!("{KIND}.{}", answer.to_hex())
 }
 
 /// Returns whether a record bars its answer, or `None` if the entry is no such record.
@@ -63,4 +70,25 @@ pub fn is_bar(entry: &Entry) -> Option<bool> {
     };
     let action = add.record.get("action").and_then(Value::as_str);
     (add.kind == KIND).then(|| action != Some(REINSTATE))
+}
+
+/// Returns the result that an entry revokes or reinstates. Making room for a refresh is neither.
+pub fn changed_result(entry: &Entry) -> Option<Fingerprint> {
+    match (&entry.body, &entry.subject) {
+        (Body::Revoke(change), _) if change.reason == REFRESH_REASON => None,
+        (Body::Revoke(_) | Body::Reinstate(_), Subject::Fingerprint(result)) => Some(*result),
+        (Body::RecordAdd(add), _) if add.kind == KIND => {
+            Fingerprint::parse(add.record.get("fingerprint")?.as_str()?).ok()
+        }
+        _ => None,
+    }
+}
+
+/// Returns the reason of an entry that revokes an output or bars an answer, and else `None`.
+pub fn reason(entry: &Entry) -> Option<&str> {
+    match &entry.body {
+        Body::Revoke(change) if change.reason != REFRESH_REASON => Some(&change.reason),
+        Body::RecordAdd(add) if is_bar(entry) == Some(true) => add.record.get("reason")?.as_str(),
+        _ => None,
+    }
 }

@@ -1,18 +1,20 @@
 //! Further names under which nodes list an entry in [`Index::Trace`](crate::rules::Index::Trace):
-//! its time, its other IDs, its cached result or request, and the records that it says were read. Unlike those
-//! of [`names`](crate::rules::names), they are in no auditor's state. Unstable.
+//! its time, its other IDs, its cached result, request or model, what it revokes, and the records that
+//! it says were read. Unlike those of [`names`](crate::rules::names), they are in no auditor's state.
+//! Unstable.
 
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
 use candor_verify::canonical::{Object, Value};
 use candor_verify::digest::{TaggedDigest, sha256_parts};
-use candor_verify::entry::{Body, Entry};
+use candor_verify::entry::{Body, Entry, Model};
+use candor_verify::fingerprint::Fingerprint;
 use candor_verify::ids::Seq;
 use candor_verify::internal::name_problem;
 use candor_verify::time::Micros;
 
-use crate::rules::ID_FIELDS;
+use crate::rules::{ID_FIELDS, model_of};
 use crate::{batch_read, revocation};
 
 /// A permanent field whose name ends so holds an ID, also if it is a custom one.
@@ -71,10 +73,17 @@ pub fn of(entry: &Entry) -> Vec<String> {
         names.extend(results.map(reference));
     }
 
-    if let Body::Write(write) = &entry.body
-        && let Some(request) = revocation::request_of(&write.fields)
-    {
-        names.push(reference(&TaggedDigest::sha3(request.0).to_string()));
+    if let Body::Write(write) = &entry.body {
+        if let Some(request) = revocation::request_of(&write.fields) {
+            names.push(reference(&TaggedDigest::sha3(request.0).to_string()));
+        }
+        names.extend(model_of(&write.fields).as_ref().map(writes_of));
+    }
+    if let Some(result) = revocation::changed_result(entry) {
+        names.extend([revocations(), revocations_of(result)]);
+    }
+    if matches!(entry.body, Body::ModelSupersede(_)) {
+        names.push(retirements());
     }
 
     names.extend(batch_read::positions(entry).into_iter().map(read_near));
@@ -107,6 +116,26 @@ pub fn reference(id: &str) -> String {
     let digest = sha256_parts(&[id.as_bytes()]);
     let start = digest.first_chunk().copied().unwrap_or_default();
     format!("ref {:016x}", u64::from_be_bytes(start))
+}
+
+/// Returns the name of the writes of a model version's results.
+pub fn writes_of(model: &Model) -> String {
+    reference(&format!("writes of {model}"))
+}
+
+/// Returns the name of the entries that retire or reinstate any model version.
+pub fn retirements() -> String {
+    reference("retirements of models")
+}
+
+/// Returns the name of the entries that revoke or reinstate any answer.
+pub fn revocations() -> String {
+    reference("revocations of answers")
+}
+
+/// Returns the name of those [`revocations`] that are about one result.
+pub fn revocations_of(result: Fingerprint) -> String {
+    reference(&format!("revocations of {result}"))
 }
 
 /// Returns the name of the reads that may list a record.

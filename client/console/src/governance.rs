@@ -21,12 +21,14 @@ use tokio::task::block_in_place;
 use crate::legacy;
 use crate::replica::Snapshot;
 
+mod approval_check;
 mod models;
 mod results;
 mod summaries;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use approval_check::ApprovalCheck;
 pub(crate) use models::Models;
 pub(crate) use results::{RequiredReview, ResultChange, StoredReview, UnapprovedUse, UnknownWord};
 pub(crate) use summaries::{ChangedCases, ScanCursor, Summaries, VerdictChange, Verdicts};

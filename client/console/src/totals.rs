@@ -3,10 +3,12 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use candor_ledger::entry::Entry;
 use candor_records::record::names;
 use candor_records::record::schema::{RecordKind, ServedFrom, Status};
 use serde::{Deserialize, Serialize};
 
+use crate::replica::Snapshot;
 use crate::replica::outline::Span;
 use crate::replica::segment::Segment;
 
@@ -116,6 +118,39 @@ pub(crate) fn within(
     })
 }
 
+/// Returns the time of the first result that no gateway has cached. Without one, every call has a
+/// record, and so is in the stored totals.
+pub(crate) fn first_sdk_write(snapshot: &Snapshot) -> anyhow::Result<Option<u64>> {
+    for part in snapshot.parts() {
+        if part.outline.may_have("op", |op| op == "cache.write")
+            && let Some(time) = part.derive("sdk-write", &(), || first_sdk_write_in(part))?
+        {
+            return Ok(Some(time));
+        }
+    }
+    Ok(None)
+}
+
+fn first_sdk_write_in(segment: &Segment) -> anyhow::Result<Option<u64>> {
+    let rows = segment.read_with_retracted(&["op"])?;
+    let operations = rows.texts("op");
+    let mut seqs = Vec::new();
+    for (row, seq) in rows.seqs().iter().enumerate() {
+        if operations.get(row) == Some("cache.write") {
+            seqs.push(*seq);
+        }
+    }
+
+    // As in the view `sdk_cache`.
+    let is_of_sdk =
+        |line: &&str| !line.contains("candor_api") && !line.contains("\"candor-import-lock\"");
+    let lines = segment.lines_at(&seqs)?;
+    let Some(line) = lines.texts("line").values().find(is_of_sdk) else {
+        return Ok(None);
+    };
+    Ok(Some(Entry::parse(line.as_bytes())?.time.0))
+}
+
 /// Sums the records for which `period_of` returns a period.
 fn compute(
     segment: &Segment,
@@ -151,18 +186,9 @@ fn compute(
         let model = [models.get(row), versions.get(row)];
         let environment = environments.get(row);
         let key = (period, model, environment);
-        let total = totals.entry(key).or_insert_with(|| Total {
-            stored_model: models.get(row).map(str::to_owned),
-            stored_version: versions.get(row).map(str::to_owned),
-            environment: environment.map(str::to_owned),
-            model: model
-                .into_iter()
-                .flatten()
-                .map(names::display)
-                .collect::<Vec<_>>()
-                .join(" "),
-            ..Total::default()
-        });
+        let total = totals
+            .entry(key)
+            .or_insert_with(|| Total::of(models.get(row), versions.get(row), environment));
 
         Span::include(&mut total.occurred, time.0);
         if kind == RecordKind::Decision {
@@ -194,6 +220,22 @@ fn rounded_bits(latency: f64) -> u64 {
 }
 
 impl Total {
+    /// Returns an empty total of a model version.
+    pub(crate) fn of(
+        model: Option<&str>,
+        version: Option<&str>,
+        environment: Option<&str>,
+    ) -> Self {
+        let typed = model.into_iter().chain(version).map(names::display);
+        Self {
+            model: typed.collect::<Vec<_>>().join(" "),
+            stored_model: model.map(str::to_owned),
+            stored_version: version.map(str::to_owned),
+            environment: environment.map(str::to_owned),
+            ..Self::default()
+        }
+    }
+
     fn add_call(&mut self, status: Option<&str>, served_from: Option<&str>) {
         self.calls += 1;
         if let Some(status) = status {

@@ -89,6 +89,38 @@ pub(crate) enum Target {
     Text(String),
 }
 
+/// An answer as Python names it: by a call's entry, or like a result. A text may also name a case.
+#[derive(FromPyObject)]
+pub(crate) enum AnswerTarget {
+    Call(Py<Recorded>),
+    Result(Target),
+}
+
+impl AnswerTarget {
+    /// Revokes or reinstates the answer.
+    pub(crate) async fn change(
+        &self,
+        client: &Client,
+        op: Op,
+        reason: &str,
+    ) -> Result<Recorded, Error> {
+        let call = match self {
+            Self::Call(call) => call.get().to_sdk().seq(),
+            Self::Result(Target::Text(text)) if text.starts_with("decision:") => {
+                client.answered_call(&client.subject(text).await?).await?
+            }
+            Self::Result(result) => return result.change(client, op, reason).await,
+        };
+
+        let options = ChangeOptions::default();
+        let changes = match op {
+            Op::CacheRevoke => client.revoke_call(call, reason, options).await?,
+            _ => client.reinstate_call(call, reason, options).await?,
+        };
+        Ok(changes.into_requested()?.recorded.into())
+    }
+}
+
 impl Target {
     /// Returns the lifecycles that have a result, of which there is at least one. A request has a
     /// fingerprint under each tenant key, and the current key's comes first.
@@ -135,12 +167,7 @@ impl Target {
     }
 
     /// Revokes the newest output or reinstates the one revoked last, under each tenant key.
-    pub(crate) async fn change(
-        &self,
-        client: &Client,
-        op: Op,
-        reason: &str,
-    ) -> Result<Recorded, Error> {
+    async fn change(&self, client: &Client, op: Op, reason: &str) -> Result<Recorded, Error> {
         let mut first = None;
         let mut refusal = None;
         for (fingerprint, trail) in self.results(client).await? {

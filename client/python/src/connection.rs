@@ -180,7 +180,8 @@ impl Connection {
             ..SetOptions::default()
         };
         self.run(py, async move |client: Client| {
-            let attested = client.set(&fields, output, to_ttl(ttl)?, options).await?;
+            let item = SetItem::new(&fields, output, to_ttl(ttl)?)?;
+            let attested = client.offer(item.with_options(options)).await?;
             Ok(Recorded::from(attested.recorded))
         })
     }
@@ -269,7 +270,7 @@ impl Connection {
     fn revoke<'py>(
         &self,
         py: Python<'py>,
-        target: Target,
+        target: cache::AnswerTarget,
         reason: String,
     ) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
@@ -280,7 +281,7 @@ impl Connection {
     fn reinstate<'py>(
         &self,
         py: Python<'py>,
-        target: Target,
+        target: cache::AnswerTarget,
         reason: String,
     ) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
@@ -307,11 +308,11 @@ impl Connection {
         &self,
         py: Python<'py>,
         model: (String, String),
-        successor: (String, String),
+        successor: Option<(String, String)>,
         reason: String,
     ) -> PyResult<Bound<'py, PyAny>> {
         let from = to_model(model);
-        let to = to_model(successor);
+        let to = successor.map_or_else(|| candor_client::internal::no_successor(&from), to_model);
         self.run(py, async move |client: Client| {
             let retirement = client.retire_model(&from, &to, &reason, ChangeOptions::default());
             Ok(cache::raw_retirement(retirement.await?))

@@ -86,6 +86,12 @@ impl Recorded {
         self.recorded.sealed.is_some()
     }
 
+    /// True if `set_attested` found another output cached, which stands.
+    #[getter]
+    fn conflict(&self) -> bool {
+        matches!(self.recorded.entry.body, Body::WriteConflict(_))
+    }
+
     /// Returns the entry with its proof, for offline verification, or `None` if it is not sealed.
     fn receipt(&self) -> Option<String> {
         let receipt = self.recorded.receipt()?;

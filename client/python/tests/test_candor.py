@@ -76,11 +76,12 @@ class Cache(unittest.TestCase):
     def test_errors_carry_a_code_a_fault_and_a_useful_message(self) -> None:
         key = fields(self.prompt)
         self.client.set_attested(key, "one", ttl=60)
-        with self.assertRaises(candor.Conflict) as raised:
-            self.client.set_attested(key, "two", ttl=60)
-        self.assertEqual((raised.exception.code, raised.exception.fault), ("CONFLICT", "caller"))
+        self.client.revoke(key, "wrong")
+        with self.assertRaises(candor.Refused) as raised:
+            self.client.set_attested(key, "one", ttl=60)
+        self.assertEqual((raised.exception.code, raised.exception.fault), ("REFUSED", "caller"))
         copied = pickle.loads(pickle.dumps(raised.exception))
-        self.assertEqual((str(copied), copied.code), (str(raised.exception), "CONFLICT"))
+        self.assertEqual((str(copied), copied.code), (str(raised.exception), "REFUSED"))
         with self.assertRaisesRegex(candor.FieldError, "prompt_hash"):
             self.client.get_verified({**key, "prompt_hash": "secret"})
         with self.assertRaisesRegex(candor.FieldError, "json.dumps"):
@@ -267,8 +268,8 @@ class Async(unittest.IsolatedAsyncioTestCase):
         task.cancel()
         with self.assertRaises(asyncio.CancelledError):
             await task
-        with self.assertRaises(candor.Conflict):
-            await client.set_attested(key[0], "y", 60)
+        self.assertTrue((await client.set_attested(key[0], "y", 60)).conflict)
+        self.assertEqual(await client.get_verified(key[0]), "x")
         await client.add(prompt, {"model": "m", "trace_id": prompt})
         self.assertEqual(len([match async for match in client.find(trace_id=prompt)]), 1)
 

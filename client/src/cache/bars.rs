@@ -23,13 +23,14 @@ pub(super) struct Bar {
     /// The answer whose revocation has reached this one, or else this one itself.
     pub(super) origin: Fingerprint,
     pub(super) fingerprint: Fingerprint,
-    /// The output's latest write.
+    /// The output's latest write. For words that were never cached, this is their call, and
+    /// `fingerprint` is its request.
     pub(super) stored_in: Seq,
     pub(super) reason: String,
 }
 
 impl Bar {
-    fn of(entry: &Entry) -> Option<Self> {
+    pub(super) fn of(entry: &Entry) -> Option<Self> {
         let fields = &Record::of(entry)?.body.record;
         let id = |name| Fingerprint::parse(fields.get(name)?.as_str()?).ok();
         let bar = Self {

@@ -4,7 +4,7 @@
 //! rollout, so it then caches the answers of that version under a *generation*, such as `v1+2`.
 //! What a person decides about a version holds for its generations too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use candor_ledger::entry::{Body, Entry, Model, ModelSupersede, Op, Subject};
@@ -14,11 +14,15 @@ use candor_ledger::internal::FieldErrorExt as _;
 use candor_macros::compiled_once;
 use candor_proto::{ErrorCode, cache_v1 as wire};
 use candor_records::record::privacy::encode_name;
+use candor_records::record::retraction::is_imported;
+use candor_records::record::schema::{ModelEvent, RecordFields, RecordKind, field};
+use candor_records::record::view::Record;
 use tokio::time::{Instant, timeout_at};
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::options::{ChangeOptions, acknowledgement};
+use crate::request::record::NewRecord;
 use crate::response::recorded::Recorded;
 use crate::transport::change::ChangeResponse;
 use crate::transport::endpoint::NodeChannel;
@@ -30,14 +34,23 @@ pub const GATEWAY_REASON: &str = "the provider answers with another version";
 /// The longest version that leaves room for a generation in a ledger name.
 const VERSION_LEN_MAX: usize = 190;
 
+/// The version that stands for "no successor", since the rules require one.
+const NO_SUCCESSOR: &str = "none";
+
+/// The reason in the entries that follow the model event `retired`.
+const EVENT_REASON: &str = "retired";
+
+/// The versions that a refusal names.
+const ALTERNATIVES_MAX: usize = 20;
+
 /// What retiring a model version did.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Retirement {
-    /// The `model.supersede` entry. If a gateway had retired the version already, it is that of the
-    /// first generation that was left.
+    /// The first `model.supersede` entry. If none was needed, it is the model's event `retired`.
     pub recorded: Recorded,
-    /// The entries of further generations, such as `v1+2`, under which gateways cache the version.
+    /// The entries for the further names under which the version is cached: the provider's, and
+    /// generations such as `v1+2`.
     pub generations: Vec<Recorded>,
     /// The number of cached results that it ended, as a node counted them just before. It is `None`
     /// if the token may not count them.
@@ -45,6 +58,17 @@ pub struct Retirement {
     /// If it ended none: the versions that have results, each with their number. They are those of
     /// the same model, or else of all models.
     pub alternatives: Vec<(Model, u64)>,
+}
+
+/// The ACTIVE results by model version, unless the token may not count them.
+type Counts = Option<BTreeMap<Model, u64>>;
+
+/// Returns the successor to state for a version that has none.
+pub fn no_successor(model: &Model) -> Model {
+    Model {
+        name: model.name.clone(),
+        version: NO_SUCCESSOR.to_owned(),
+    }
 }
 
 /// Returns the name of a version's generation. The first is the version itself.
@@ -56,13 +80,13 @@ pub fn generation(version: &str, number: u32) -> String {
 }
 
 impl Client {
-    /// Ends all cached results of a model version, and bars new ones until
-    /// [`Client::reinstate_model`]. Unlike [`Client::supersede_model`], it also retires the
-    /// generations of that version, and reports what it ended.
+    /// Retires a model version, by the name under which it was approved or cached. That ends its
+    /// cached results, bars new ones until [`Client::reinstate_model`], and records the model's event
+    /// `retired`, which withdraws its approval.
     ///
     /// # Errors
-    /// [`Error::Refused`] if the version is retired already, or if `to` leads back to it. See
-    /// [`Error`] for the rest.
+    /// [`Error::Field`] if nothing in the ledger has that name. [`Error::Refused`] if the version is
+    /// retired already, or if `to` leads back to it. See [`Error`] for the rest.
     #[compiled_once]
     pub async fn retire_model(
         &self,
@@ -71,42 +95,34 @@ impl Client {
         reason: &str,
         options: ChangeOptions,
     ) -> Result<Retirement, Error> {
-        let from = encode(from);
-        let counts = self.count_results(&from.name).await?;
-        let count = |model: &Model| Some(counts.as_ref()?.get(model).copied().unwrap_or(0));
-
         // All reads come first, so that a failed one never hides a change that was made.
-        let mut alternatives = counts.clone().unwrap_or_default();
-        if counts.is_some() && alternatives.is_empty() {
-            alternatives = self.count_results("").await?.unwrap_or_default();
+        let from = encode(from);
+        let counts = self.count_results().await?;
+        let mut alternatives = alternatives_to(&from, &counts);
+        let names = self.names_to_retire(&from, &counts).await?;
+        if names.is_empty() {
+            return Err(unknown_version(&from, &alternatives).into());
         }
+        let versions = self.all_generations(&names, &counts).await?;
+        let has_event = self.has_retired_event(&from).await?;
 
-        let mut entries = Vec::new();
-        let mut ended = counts.as_ref().map(|_| 0);
-        let mut refusal = None;
-        for model in self.generations(&from, counts.as_ref()).await? {
-            match self.supersede_model(&model, to, reason, options).await {
-                Ok(recorded) => {
-                    entries.push(recorded);
-                    ended = ended.zip(count(&model)).map(|(sum, more)| sum + more);
-                }
-                Err(Error::Refused {
-                    seq,
-                    reason,
-                    successor,
-                }) if reason == "superseded" => {
-                    refusal.get_or_insert(Error::Refused {
-                        seq,
-                        reason,
-                        successor,
-                    });
-                }
-                Err(error) => return Err(error),
-            }
+        let (entries, refusal) = self.supersede_all(&versions, to, reason, options).await?;
+        let ended = counts.map(|counts| {
+            let results = entries
+                .iter()
+                .filter_map(|recorded| match &recorded.entry.subject {
+                    Subject::Model(model) => counts.get(model),
+                    _ => None,
+                });
+            results.sum()
+        });
+
+        let mut event = None;
+        if !has_event {
+            event = self.add_retired_event(from, options).await?;
         }
-
         let mut entries = entries.into_iter();
-        let Some(recorded) = entries.next() else {
+        let Some(recorded) = entries.next().or(event) else {
             return Err(refusal.expect("invariant: a version is its own first generation"));
         };
 
@@ -117,13 +133,139 @@ impl Client {
             recorded,
             generations: entries.collect(),
             ended,
-            alternatives: alternatives.into_iter().collect(),
+            alternatives,
         })
     }
 
+    /// Ends the cached results of the version whose event `retired` has just been recorded.
+    #[compiled_once]
+    pub(crate) async fn follow_retired_event(&self, event: &Entry) -> Result<(), Error> {
+        let Subject::Model(model) = &event.subject else {
+            return Ok(());
+        };
+        if !Record::of(event).is_some_and(|event| is_retired_event(event) && !is_imported(event)) {
+            return Ok(());
+        }
+
+        let counts = self.count_results().await?;
+        let active = counts.iter().flat_map(BTreeMap::keys);
+        let names = self.cached_names(model, active).await?;
+        let versions = self.all_generations(&names, &counts).await?;
+        let to = no_successor(model);
+        let ending = self.supersede_all(&versions, &to, EVENT_REASON, ChangeOptions::default());
+        ending.await.map(drop)
+    }
+
+    /// Returns the names under which a version is cached, or else its own. It returns none if the
+    /// ledger is known to have nothing about it.
+    async fn names_to_retire(
+        &self,
+        model: &Model,
+        counts: &Counts,
+    ) -> Result<BTreeSet<Model>, Error> {
+        let own = BTreeSet::from([model.clone()]);
+        let Some(counts) = counts else {
+            return Ok(own);
+        };
+
+        let lookup = async {
+            let mut names = self.cached_names(model, counts.keys()).await?;
+            if names.is_empty() {
+                names = self.retired_names(model).await?;
+            }
+            if names.is_empty() && self.is_recorded(model).await? {
+                names.clone_from(&own);
+            }
+            Ok(names)
+        };
+        match lookup.await {
+            Err(error) if is_denied(&error) => Ok(own),
+            names => names,
+        }
+    }
+
+    async fn all_generations(
+        &self,
+        names: &BTreeSet<Model>,
+        counts: &Counts,
+    ) -> Result<Vec<Model>, Error> {
+        let mut versions = Vec::new();
+        for name in names {
+            versions.append(&mut self.generations(name, counts.as_ref()).await?);
+        }
+        Ok(versions)
+    }
+
+    /// Returns the entries that supersede these versions, and the refusal for one that was retired already.
+    async fn supersede_all(
+        &self,
+        versions: &[Model],
+        to: &Model,
+        reason: &str,
+        options: ChangeOptions,
+    ) -> Result<(Vec<Recorded>, Option<Error>), Error> {
+        let mut entries = Vec::new();
+        let mut refusal = None;
+        for model in versions {
+            match self.supersede_model(model, to, reason, options).await {
+                Ok(recorded) => entries.push(recorded),
+                Err(error) if is_retired_already(&error) => drop(refusal.get_or_insert(error)),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((entries, refusal))
+    }
+
+    /// Returns whether a version has the event `retired`, and neither an approval nor a reinstatement
+    /// since.
+    async fn has_retired_event(&self, model: &Model) -> Result<bool, Error> {
+        let trail = match self
+            .auditlog(&Subject::Model(model.clone()).to_string())
+            .await
+        {
+            Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {
+                return Ok(false);
+            }
+            Err(error) if is_denied(&error) => return Ok(false),
+            trail => trail?,
+        };
+
+        for entry in trail.entries.iter().rev().map(|event| &event.entry) {
+            let record = Record::of(entry);
+            let event = record.and_then(|record| record.get(field::MODEL_EVENT));
+            let is_reinstated =
+                matches!(&entry.body, Body::ModelSupersede(change) if change.from == change.to);
+            if is_reinstated || event == Some(ModelEvent::DeploymentApproved) {
+                break;
+            }
+            if record.is_some_and(is_retired_event) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns `None` if the ledger's rules have no records, or the token may add none.
+    async fn add_retired_event(
+        &self,
+        model: Model,
+        options: ChangeOptions,
+    ) -> Result<Option<Recorded>, Error> {
+        let fields =
+            RecordFields::new(RecordKind::Model).with(field::MODEL_EVENT, ModelEvent::Retired);
+        let record = NewRecord::typed(Subject::Model(model), fields)?;
+        match self.add_verbatim(record, options).await {
+            Err(error) if is_denied(&error) || lacks_records(&error) => {
+                tracing::warn!(problem = %error, "the results have ended, but no approval is withdrawn");
+                Ok(None)
+            }
+            added => added.map(Some),
+        }
+    }
+
     /// Lets a retired model version, and its generations, have cached results again, as after a
-    /// rollback. The results that its retirement ended stay ended. Returns the entries, of which
-    /// there is at least one.
+    /// rollback. The results that its retirement ended stay ended, and it needs a new approval.
+    /// Returns the entries, of which there is at least one.
     ///
     /// # Errors
     /// [`Error::Field`] if the version is not retired, or the ledger's rules are older than version
@@ -167,20 +309,25 @@ impl Client {
     }
 
     async fn retired_generations(&self, model: &Model) -> Result<Vec<Model>, Error> {
+        let mut names = self.retired_names(model).await?;
+        names.insert(model.clone());
+
         let mut retired = Vec::new();
-        for number in 1.. {
-            let model = in_generation(model, number);
-            match self.model_changes(&model).await?.last() {
-                Some(last) if last.from == last.to => {}
-                Some(_) => retired.push(model),
-                None => break,
+        for name in names {
+            for number in 1.. {
+                let model = in_generation(&name, number);
+                match self.model_changes(&model).await?.last() {
+                    Some(last) if last.from == last.to => {}
+                    Some(_) => retired.push(model),
+                    None => break,
+                }
             }
         }
         Ok(retired)
     }
 
     /// Supersedes all results of exactly this model version. That takes effect for every lookup at
-    /// once. [`Client::retire_model`] also covers what gateways have cached.
+    /// once, and withdraws no approval. [`Client::retire_model`] retires the version itself.
     ///
     /// # Errors
     /// [`Error::Refused`] if the model's state forbids it. See [`Error`] for the rest.
@@ -277,15 +424,13 @@ impl Client {
             .collect())
     }
 
-    /// Counts the ACTIVE results of a model's versions, or with an empty name of all models.
-    /// Returns `None` if the token may not.
-    async fn count_results(&self, name: &str) -> Result<Option<BTreeMap<Model, u64>>, Error> {
+    async fn count_results(&self) -> Result<Counts, Error> {
         let mut counts = BTreeMap::new();
         let mut token = Bytes::new();
         loop {
             let send = |channel: NodeChannel, _| {
                 let request = channel.request(wire::CountResultsRequest {
-                    model_name: name.to_owned(),
+                    model_name: String::new(),
                     page_token: token.clone(),
                 });
                 async move { channel.results().count_results(request).await }
@@ -341,6 +486,44 @@ impl From<wire::ReinstateModelResponse> for ChangeResponse {
             refused: None,
         }
     }
+}
+
+fn is_retired_event(record: Record<'_>) -> bool {
+    record.is_a(RecordKind::Model) && record.get(field::MODEL_EVENT) == Some(ModelEvent::Retired)
+}
+
+/// Returns whether the nodes have rejected a record because their rules are of version 1.
+fn lacks_records(error: &Error) -> bool {
+    matches!(error, Error::Rejected { field: Some(field), .. } if field.ends_with("operation"))
+}
+
+fn is_retired_already(error: &Error) -> bool {
+    matches!(error, Error::Refused { reason, .. } if reason == "superseded")
+}
+
+/// Returns the versions that have results: those of the same model, or else of all.
+fn alternatives_to(model: &Model, counts: &Counts) -> Vec<(Model, u64)> {
+    let mut alternatives: Vec<_> = counts.clone().into_iter().flatten().collect();
+    if alternatives
+        .iter()
+        .any(|(other, _)| other.name == model.name)
+    {
+        alternatives.retain(|(other, _)| other.name == model.name);
+    }
+    alternatives
+}
+
+fn unknown_version(model: &Model, alternatives: &[(Model, u64)]) -> FieldError {
+    let names = alternatives.iter().take(ALTERNATIVES_MAX);
+    let names: Vec<_> = names.map(|(other, _)| format!("`{other}`")).collect();
+    let mut problem = format!("is `{model}`, which no approval, call or cached result names");
+    if !names.is_empty() {
+        problem = format!(
+            "{problem}. These versions have results: {}",
+            names.join(", ")
+        );
+    }
+    FieldError::new("model", problem)
 }
 
 fn is_denied(error: &Error) -> bool {

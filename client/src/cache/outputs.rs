@@ -3,20 +3,22 @@
 use std::collections::BTreeSet;
 
 use candor_ledger::entry::{Body, Entry, Subject};
-use candor_ledger::fingerprint::Fingerprint;
+use candor_ledger::fingerprint::{FieldError, Fingerprint};
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::FieldErrorExt as _;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::record::schema::field;
 use candor_records::record::view::Record;
 
 use super::recipients::{has_written, names};
+use super::words::answer_in;
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::search::{by_decision, by_trace};
 
 /// The newest entries of a call's case or trace among which its write is looked for.
-const WRITES_MAX: u32 = 1_000;
+pub(super) const WRITES_MAX: u32 = 1_000;
 
 /// Returns the result that a write, a hit or a call's record names, with the output that it is about.
 /// A call whose answer was not cached has none.
@@ -37,10 +39,7 @@ pub async fn output_of(
 
     let mut found = Vec::new();
     if let Some(hit) = call.get(field::READ_SEQ) {
-        match client.entry(Seq(hit)).await {
-            Err(error) if error.error_code() == Some(ErrorCode::EntryNotFound) => {}
-            read => found.push(read?.entry),
-        }
+        found.extend(entry_unless_expired(client, Seq(hit)).await?);
     } else if let Subject::Decision(case) = &entry.subject {
         let search = match call.get(field::TRACE_ID) {
             Some(trace) => by_trace(trace.to_owned()),
@@ -69,32 +68,52 @@ pub fn output_in(entry: &Entry) -> Option<[u8; 32]> {
     }
 }
 
+pub(super) async fn entry_unless_expired(
+    client: &Client,
+    seq: Seq,
+) -> Result<Option<Entry>, Error> {
+    match client.entry(seq).await {
+        Err(error) if error.error_code() == Some(ErrorCode::EntryNotFound) => Ok(None),
+        read => Ok(Some(read?.entry)),
+    }
+}
+
 impl Client {
-    /// Returns the cached outputs that the calls of a case got, oldest first. Each has the entry of
-    /// its first call, and the fingerprint and hash that [`Client::revoke`] takes.
+    /// Returns the call in which a case got its cacheable answer, for [`Client::revoke_call`].
     ///
     /// # Errors
-    /// See [`Error`].
+    /// [`Error::Field`] if the case got none, or different ones. It then names their calls. See
+    /// [`Error`] for the rest.
     #[compiled_once]
-    pub async fn cached_outputs(
-        &self,
-        case: &Subject,
-    ) -> Result<Vec<(Seq, Fingerprint, [u8; 32])>, Error> {
+    pub async fn answered_call(&self, case: &Subject) -> Result<Seq, Error> {
+        self.flush_gateways().await?;
         let mut entries = Vec::new();
         for member in self.cases_of(case).await?.members() {
             entries.extend(self.find_all(&by_decision(member.id.clone())).await?);
         }
         entries.sort_by_key(|found| found.entry.seq);
 
-        let mut outputs = Vec::new();
+        let mut calls = Vec::new();
         let mut seen = BTreeSet::new();
-        for found in entries {
-            if let Some((result, Some(hash))) = output_of(self, &found.entry).await?
-                && seen.insert((result, hash))
-            {
-                outputs.push((found.entry.seq, result, hash));
+        for entry in entries.iter().map(|found| &found.entry) {
+            let output = output_of(self, entry).await?.and_then(|(_, hash)| hash);
+            let answer = answer_in(entry).map(|answer| answer.0);
+            let names: BTreeSet<_> = output.into_iter().chain(answer).collect();
+            if !names.is_empty() && seen.is_disjoint(&names) {
+                calls.push(entry.seq);
             }
+            seen.extend(names);
         }
-        Ok(outputs)
+
+        let problem = match calls.as_slice() {
+            [only] => return Ok(*only),
+            [] => "has no call that the cache could have answered".to_owned(),
+            several => {
+                let entries: Vec<_> = several.iter().map(ToString::to_string).collect();
+                let entries = entries.join(", ");
+                format!("got several answers, in entries {entries}: choose one by its entry")
+            }
+        };
+        Err(FieldError::new("case", problem).into())
     }
 }

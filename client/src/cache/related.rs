@@ -5,9 +5,8 @@
 use std::collections::BTreeSet;
 
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::{Body, Entry, Subject, tenant};
+use candor_ledger::entry::{Entry, Subject, tenant};
 use candor_ledger::fingerprint::{FieldError, Fingerprint, FingerprintFields, Pattern};
-use candor_ledger::internal::revocation::request_of;
 use candor_ledger::internal::{FieldErrorExt as _, search_names};
 use candor_ledger::rules;
 use candor_macros::compiled_once;
@@ -16,7 +15,7 @@ use candor_records::record::schema::{RecordKind, field};
 use candor_records::record::view::Record;
 use futures::future::try_join_all;
 
-use super::words::{KeyedRequest, as_field};
+use super::words::{KeyedRequest, as_field, request_in};
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::search::{NextPage, by_trace};
@@ -103,25 +102,21 @@ impl Client {
     ) -> Result<Vec<Entry>, Error> {
         let mut entries = Vec::new();
         for request in requests_among(known) {
-            let id = as_field(request.id);
-            let search = by_trace(search_names::reference(&id));
-            let found = self.find_rest(NextPage::new([search])).await?;
-
-            // The name is a short hash, which other requests may share.
-            let is_of_request = |entry: &Entry| match &entry.body {
-                Body::Write(write) => request_of(&write.fields) == Some(request.id),
-                _ => {
-                    Record::of(entry).and_then(|call| call.get(field::CANDOR_REQUEST)) == Some(&*id)
-                }
-            };
-            entries.extend(
-                found
-                    .into_iter()
-                    .map(|found| found.entry)
-                    .filter(is_of_request),
-            );
+            entries.append(&mut self.entries_asking(request.id).await?);
         }
         Ok(entries)
+    }
+
+    /// Returns the writes and the calls with this ID of a request, newest first.
+    pub(super) async fn entries_asking(&self, request: Fingerprint) -> Result<Vec<Entry>, Error> {
+        let search = by_trace(search_names::reference(&as_field(request)));
+        let found = self.find_rest(NextPage::new([search])).await?;
+
+        // The name is a short hash, which other requests may share.
+        let entries = found.into_iter().map(|found| found.entry);
+        Ok(entries
+            .filter(|entry| request_in(entry) == Some(request))
+            .collect())
     }
 
     /// Returns the lifecycles of the results that these entries write, but for the known ones.

@@ -19,6 +19,9 @@ use crate::response::trail::{AuditTrail, TrailEntry};
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Revocations {
+    /// The result that `requested` is about. It is `None` for a call whose words no result has. The
+    /// version is then 0, and the output's hash is the ID of the answer.
+    pub fingerprint: Option<Fingerprint>,
     /// The change of the result that the caller named. If it had taken effect before, and only the
     /// related results were left, this is the earlier entry. If that output was no longer the result's
     /// own, it is the record that bars its answer.
@@ -30,6 +33,8 @@ pub struct Revocations {
     pub failure: Option<Error>,
     /// Whether the result is known to be a gateway's.
     pub is_of_gateway: bool,
+    /// Whether only the output is revoked, because its words could not be read.
+    pub has_unknown_words: bool,
 }
 
 impl Client {
@@ -129,17 +134,13 @@ impl Client {
     }
 
     #[compiled_once]
-    async fn change_answer(
+    pub(super) async fn change_answer(
         &self,
         fingerprint: Fingerprint,
         output: [u8; 32],
         request: Change<'_>,
     ) -> Result<Revocations, Error> {
-        if privacy::is_personal_text(request.reason) {
-            let problem =
-                "has personal data, and would stay in the ledger permanently: use other words";
-            return Err(FieldError::new("reason", problem).into());
-        }
+        check_reason(request.reason)?;
 
         // First, so that no failure of the rest can leave this result as it was.
         let requested = self.change_result(fingerprint, output, request).await;
@@ -195,10 +196,12 @@ impl Client {
             }
         };
         Ok(Revocations {
+            fingerprint: Some(fingerprint),
             requested,
             related,
             failure,
             is_of_gateway,
+            has_unknown_words: spread.has_unknown_words,
         })
     }
 
@@ -215,8 +218,22 @@ impl Client {
 }
 
 impl Revocations {
-    /// A revocation must not start to fail for a token that may only change results.
-    fn into_requested(self) -> Result<Revoked, Error> {
+    /// Says what follows if the [words are unknown](Self::has_unknown_words).
+    pub fn warning(&self) -> Option<&'static str> {
+        self.has_unknown_words.then_some(
+            "the output is revoked, but its words could not be read, so they may be cached again \
+             elsewhere: unless they were erased, repeat this with the right `audit` and the tenant key",
+        )
+    }
+
+    /// Returns the requested change. If the token may not reach the related results, it only logs that.
+    ///
+    /// # Errors
+    /// Any other [`Self::failure`].
+    pub fn into_requested(self) -> Result<Revoked, Error> {
+        if let Some(warning) = self.warning() {
+            tracing::warn!("{warning}");
+        }
         match self.failure {
             Some(error) if error.error_code() == Some(ErrorCode::PermissionDenied) => {
                 tracing::warn!(problem = %error, "cannot look for related cached results");
@@ -226,6 +243,15 @@ impl Revocations {
             None => Ok(self.requested),
         }
     }
+}
+
+pub(super) fn check_reason(reason: &str) -> Result<(), FieldError> {
+    if privacy::is_personal_text(reason) {
+        let problem =
+            "has personal data, and would stay in the ledger permanently: use other words";
+        return Err(FieldError::new("reason", problem));
+    }
+    Ok(())
 }
 
 /// Returns the latest revocation or reinstatement of an output.

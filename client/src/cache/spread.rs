@@ -29,6 +29,8 @@ pub(super) struct Spread<'s> {
     denial: Option<Error>,
     /// The record that has barred the answer, or lifted its bar.
     pub(super) bar: Option<Recorded>,
+    /// Whether nothing shows the words of the revoked output, so that they have no bar.
+    pub(super) has_unknown_words: bool,
     /// The changes of other results.
     pub(super) related: Vec<Revoked>,
 }
@@ -41,6 +43,7 @@ impl<'s> Spread<'s> {
             has_bars: false,
             denial: None,
             bar: None,
+            has_unknown_words: false,
             related: Vec::new(),
         }
     }
@@ -75,6 +78,7 @@ impl<'s> Spread<'s> {
                 "names a replaced output whose words are erased, or need the right `audit`";
             return Err(FieldError::new("output_hash", problem).into());
         }
+        self.has_unknown_words = wrong.answer.is_none();
         self.bar = self.bar_output(&wrong, wrong.answer).await?;
 
         // The bar stands now, so this finds every write that it has not stopped.

@@ -96,7 +96,7 @@ impl Client {
     /// Caches one output, under the item's own options and conditions.
     ///
     /// # Errors
-    /// See [`Client::set_attested`].
+    /// See [`Client::set`].
     #[compiled_once]
     pub(crate) async fn store(&self, item: SetItem) -> Result<Attested, Error> {
         let inner = &*self.inner;

@@ -172,6 +172,22 @@ pub(super) fn answer_of_call(call: Record<'_>) -> Option<Fingerprint> {
     Fingerprint::parse(call.get(field::CANDOR_ANSWER)?).ok()
 }
 
+/// Returns the ID of the answer that a write or a call's record states.
+pub(super) fn answer_in(entry: &Entry) -> Option<Fingerprint> {
+    match &entry.body {
+        Body::Write(write) => answer_of_write(write),
+        _ => answer_of_call(Record::of(entry)?),
+    }
+}
+
+/// Returns the ID of the request of a write or a call's record.
+pub(super) fn request_in(entry: &Entry) -> Option<Fingerprint> {
+    match &entry.body {
+        Body::Write(write) => request_of(&write.fields),
+        _ => Fingerprint::parse(Record::of(entry)?.get(field::CANDOR_REQUEST)?).ok(),
+    }
+}
+
 impl Client {
     /// Gives each provider's response the earlier outputs with its words. One of those may be revoked
     /// without a record that bars the answer, or be the same request under an earlier tenant key.

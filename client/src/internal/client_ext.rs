@@ -74,6 +74,7 @@ pub trait ClientExt {
         options: ChangeOptions,
     ) -> Result<Revoked, Error>;
     async fn store(&self, item: SetItem) -> Result<Attested, Error>;
+    async fn offer(&self, item: SetItem) -> Result<Attested, Error>;
     fn local_ledger(&self) -> Option<&LocalLedger>;
     async fn from_config_served(path: &Path) -> Result<Self, Error>;
     fn keeps_person_ids(&self) -> bool;

@@ -1,11 +1,14 @@
 //! The methods of other documented types that only Candor's own crates need. Each is described where it is
 //! defined.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use candor_ledger::codec::{Malformed, Reader, Writer};
 use candor_ledger::entry::Entry;
 #[cfg(feature = "page")]
 use candor_ledger::evidence::EvidenceFile;
+use candor_ledger::evidence::{Evidence, EvidenceError};
 use candor_ledger::fingerprint::{FieldError, Fingerprint};
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::clock::EntryDate;
@@ -21,9 +24,9 @@ use crate::PageError;
 use crate::transport::call::LastFailure;
 use crate::write::order::BatchSequence;
 use crate::{
-    AnchorOptions, Candidate, CandidateReview, CaseSet, Delivery, ErasureGuard, ErasureTarget,
-    Error, Fields, Follower, ImportCheck, NewRecord, Parameters, PersonIds, PreparedRecords,
-    RangeReader, Recorded, SetItem, Source, Story, Unproven,
+    AnchorOptions, AuditTrail, Candidate, CandidateReview, CaseSet, Delivery, ErasureGuard,
+    ErasureTarget, Error, Fields, Follower, ImportCheck, NewRecord, Parameters, PersonIds,
+    PreparedRecords, RangeReader, Recorded, SetItem, Source, Story, Unproven,
 };
 
 #[forward_to(AnchorOptions)]
@@ -32,6 +35,11 @@ pub trait AnchorOptionsExt {
     fn for_dates(self, dates: impl IntoIterator<Item = EntryDate>) -> Self;
     fn set_on_warning(&mut self, report: fn(&str));
     fn set_embedded(&mut self, is_embedded: bool);
+}
+
+#[forward_to(AuditTrail)]
+pub trait AuditTrailExt {
+    fn extract(self, shown: &BTreeSet<Seq>) -> Result<Evidence, EvidenceError>;
 }
 
 #[forward_to(CandidateReview)]

@@ -336,6 +336,13 @@ impl Client {
             .await
     }
 
+    /// Returns whether any entry matches a search, whose names are as the ledger stores them.
+    pub(crate) async fn has_any(&self, search: Search) -> Result<bool, Error> {
+        let first = NextPage::new([search]).with_page_size(1);
+        let page = self.find_more(&first).await?;
+        Ok(!page.entries.is_empty() || page.next.is_some())
+    }
+
     /// Returns all entries about any of these pseudonyms.
     pub(crate) async fn find_pseudonyms(
         &self,

@@ -8,6 +8,7 @@ use candor_records::judge::mandate::{Document, Vocabulary, word_of_act};
 use candor_records::record::schema::RecordKind;
 use candor_records::record::view::Record;
 
+use crate::cache::revoked::revoked_answers;
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::record::Search;
@@ -129,9 +130,13 @@ impl Client {
         };
 
         let is_result = |item: &Recorded| !matches!(item.entry.body, Body::RecordAdd(_));
+        let results: Vec<_> = results.into_iter().filter(is_result).collect();
+        let own = trail.entries.iter().map(|event| &event.entry);
+        let entries: Vec<_> = own.chain(results.iter().map(|item| &item.entry)).collect();
         let mut story = Story {
             models,
-            results: results.into_iter().filter(is_result).collect(),
+            revoked: revoked_answers(self, &entries).await?,
+            results,
             contents: BTreeMap::new(),
             trail,
         };

@@ -26,6 +26,8 @@ pub struct SetItem {
     pub(crate) options: SetOptions,
     /// Whether it replaces another output that is ACTIVE.
     pub(crate) is_refresh: bool,
+    /// Whether a conflict with such an output is an outcome, and no error.
+    pub(crate) accepts_conflict: bool,
     /// The requests whose revocation keeps it out of the cache, whatever their output was.
     pub(crate) guards: Vec<FingerprintFields>,
     /// More of those, as the ledger names them.
@@ -67,6 +69,7 @@ impl SetItem {
             })?,
             options: SetOptions::default(),
             is_refresh: false,
+            accepts_conflict: false,
             guards: Vec::new(),
             guarding_results: Vec::new(),
             same_words: BTreeSet::new(),
@@ -167,6 +170,7 @@ impl SetItem {
                 ..self.options
             },
             is_refresh: self.is_refresh,
+            accepts_conflict: self.accepts_conflict,
             guards: Vec::new(),
             guarding_results: Vec::new(),
             same_words: BTreeSet::new(),

@@ -87,7 +87,7 @@ impl Story {
             .model_events()
             .chain(&self.results)
             .map(|event| String::from_utf8_lossy(&event.line).into_owned());
-        let page = TimelinePage::new(self.describe_due(), related.collect(), texts);
+        let page = TimelinePage::new(self.remarks(), related.collect(), texts);
         Ok(page
             .render(evidence)
             .map_err(|finding| EvidenceError::Field {

@@ -47,7 +47,7 @@ pub struct Sealed {
     pub checkpoint: Arc<VerifiedCheckpoint>,
 }
 
-/// An accepted set.
+/// An accepted set, or else a [conflict](Self::is_conflict).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attested {
     /// The computation's fingerprint.
@@ -58,8 +58,17 @@ pub struct Attested {
     pub renewed: bool,
     /// The time at which the result expires.
     pub expires: Micros,
-    /// The `cache.write` entry, with its proof once sealed.
+    /// The `cache.write` entry or the conflict's, with its proof once sealed.
     pub recorded: Recorded,
+}
+
+impl Attested {
+    /// Returns whether another output stands under the fingerprint, so that this one is not cached.
+    /// `version` is then that output's. Only [`Client::set_attested`](crate::Client::set_attested)
+    /// returns a conflict in place of an error.
+    pub fn is_conflict(&self) -> bool {
+        matches!(self.recorded.entry.body, Body::WriteConflict(_))
+    }
 }
 
 /// A revocation or reinstatement that took effect.

@@ -16,6 +16,7 @@ use candor_records::transcript::{Builder, Captions, Content, TerminalText, Trans
 
 use crate::response::recorded::{RecordContent, Recorded};
 use crate::response::report::ComplianceReport;
+use crate::response::revoked::RevokedAnswer;
 use crate::response::trail::AuditTrail;
 
 /// The timeline of a decision: the result, the model, its inputs and steps, human reviews and
@@ -30,6 +31,8 @@ pub struct Story {
     pub models: Vec<Recorded>,
     /// The results that were cached or served for the decision, newest first.
     pub results: Vec<Recorded>,
+    /// The answers of its calls that stand revoked.
+    pub revoked: Vec<RevokedAnswer>,
     /// The contents that were read, by entry and role.
     pub contents: BTreeMap<(Seq, String), RecordContent>,
 }
@@ -83,17 +86,18 @@ impl Story {
         }
     }
 
-    /// Returns the lines above the timeline: how the case ended, and what is due. They are escaped.
+    /// Returns the lines above the timeline: how the case ended, and its remarks. They are escaped.
     pub(crate) fn summary(&self) -> Vec<String> {
         let result = self
             .case()
             .ending()
             .map(|ending| format!("Result: {}", escaped(&ending)));
-        result.into_iter().chain(self.describe_due()).collect()
+        result.into_iter().chain(self.remarks()).collect()
     }
 
-    pub(crate) fn describe_due(&self) -> Vec<String> {
-        let mut lines = Vec::new();
+    /// Says which answers were revoked, and what is due.
+    pub(crate) fn remarks(&self) -> Vec<String> {
+        let mut lines: Vec<_> = self.revoked.iter().map(RevokedAnswer::describe).collect();
         for due in self.case().due(&self.approvals()) {
             let state = if due.is_overdue(self.as_of()) {
                 "Overdue"

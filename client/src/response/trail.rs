@@ -1,5 +1,6 @@
 //! Lifecycles: all entries about one subject.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use candor_ledger::digest::sha3_256;
@@ -197,6 +198,19 @@ impl AuditTrail {
             }
         }
         builder.finish()
+    }
+
+    /// Proves each of the `shown` entries by itself, because they may have gaps.
+    pub(crate) fn extract(mut self, shown: &BTreeSet<Seq>) -> Result<Evidence, EvidenceError> {
+        self.entries
+            .retain(|event| shown.contains(&event.entry.seq));
+        let mut evidence = self.evidence(&[])?;
+        let sealed = self.entries.iter().filter(|event| event.path.is_some());
+        let claims = sealed.map(|event| Claim::Entry {
+            seq: event.entry.seq,
+        });
+        evidence.claims = claims.collect();
+        Ok(evidence)
     }
 
     /// Finds the latest sealed write of a value.

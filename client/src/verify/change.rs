@@ -57,6 +57,15 @@ pub(crate) fn verify_set(
                 return Err(Unproven::differs("the cached output", "another", held).into());
             }
 
+            if item.accepts_conflict {
+                return Ok(Attested {
+                    fingerprint: item.fields.fingerprint(),
+                    version: body.version,
+                    renewed: false,
+                    expires: own.entry.time,
+                    recorded: own,
+                });
+            }
             let seq = own.entry.seq;
             Err(Error::Conflict { seq, held, offered }.into())
         }

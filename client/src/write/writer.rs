@@ -287,6 +287,7 @@ impl Writer {
         let selected = self.select(items).await;
         if selected.is_ok() {
             self.send(items, options).await;
+            self.follow_retirements(items).await;
         }
 
         // It has noted the new records, so it holds only if all of those are in the ledger.
@@ -294,6 +295,23 @@ impl Writer {
             self.known.clear();
         }
         selected
+    }
+
+    /// Ends the cached results of each model version that a new record retires. The record stands
+    /// whatever happens here.
+    async fn follow_retirements(&self, items: &[Item]) {
+        for item in items {
+            if let Some(Ok(Stored::Added(recorded))) = &item.result
+                && matches!(recorded.entry.subject, Subject::Model(_))
+                && let Err(error) = self.client.follow_retired_event(&recorded.entry).await
+            {
+                tracing::warn!(
+                    problem = %error,
+                    "`{}` is retired, but its cached results may still be served: run `candor cache supersede-model`",
+                    recorded.entry.subject
+                );
+            }
+        }
     }
 
     /// Runs the stages before sending. Afterwards, the items without a result are to be sent.

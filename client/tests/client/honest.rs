@@ -90,8 +90,12 @@ async fn responses_reflect_each_stage_of_a_result_lifecycle() {
         receipt
     );
 
+    let loser = client.set_attested(&request, "Lyon", HOUR).await.unwrap();
+    assert!(loser.is_conflict() && !renewed.is_conflict());
     let conflict = assert_code(
-        client.set_attested(&request, "Lyon", HOUR).await,
+        client
+            .set(&request, "Lyon", HOUR, SetOptions::default())
+            .await,
         "CONFLICT",
     );
     assert!(matches!(&conflict, Error::Conflict { held, offered, .. } if held != offered));

@@ -15,6 +15,7 @@ use candor_records::record::names;
 use candor_records::transcript::{Block, Transcript};
 use serde::{Deserialize, Serialize};
 
+use crate::cache::{CacheUses, StatedRevocation};
 use crate::figures::Figures;
 use crate::issuer::{Issuer, LocalZone};
 use crate::scope::Scope;
@@ -261,6 +262,12 @@ pub struct Unverified {
     /// Who issued the tokens of the report's actors, from layout 3 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tokens: Option<Table>,
+    /// The answers of the report's cases that stand revoked, from layout 7 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revocations: Vec<StatedRevocation>,
+    /// The period's calls that only the cache has recorded, from layout 7 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cache_uses: Vec<CacheUses>,
 }
 
 /// A result that the producer states in plain words.
@@ -432,6 +439,12 @@ impl Bundle {
         if self.issued.is_some() && self.layout() < Layout::V5 {
             return true;
         }
+        let stated = &self.unverified;
+        if self.layout() < Layout::V7
+            && !(stated.revocations.is_empty() && stated.cache_uses.is_empty())
+        {
+            return true;
+        }
         if self.layout() >= Layout::V4 {
             return !self.unverified.transcripts.is_empty();
         }
@@ -465,6 +478,12 @@ impl Bundle {
             || stated.issuer.is_some()
             || stated.events.is_some()
             || stated.tokens.is_some()
+    }
+
+    /// Returns the number of calls outside any case for which no approval was in force.
+    pub(crate) fn unapproved_cache_uses(&self) -> usize {
+        let uses = self.unverified.cache_uses.iter();
+        uses.fold(0, |sum, uses| sum.saturating_add(uses.unapproved))
     }
 
     /// Returns the time zone of the dates on the first pages, unless that is UTC.

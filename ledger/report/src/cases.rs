@@ -438,6 +438,9 @@ impl<'b> Selection<'b> {
             worst = worst.max(Some(Rating::NotEvidenced));
         }
         worst = worst.max(self.expired_rating());
+        if self.bundle.unapproved_cache_uses() > 0 {
+            return Rating::No;
+        }
         if worst == Some(Rating::Yes) && self.figures.retractions.relied_on > 0 {
             return Rating::AsStated;
         }

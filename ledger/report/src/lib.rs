@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 
 mod bundle;
+mod cache;
 pub mod case_file;
 mod cases;
 mod caveats;
@@ -44,6 +45,7 @@ pub use bundle::{
     Bundle, Completeness, Content, ENTRIES_MAX, Gap, REPORT_LEN_MAX, Remark, Span, Table, Topic,
     Unverified, Withheld, is_html,
 };
+pub use cache::{CacheUses, StatedRevocation};
 pub use candor_records::case::evidence_set::EvidenceSet;
 pub use cases::{DETAILED_MAX, ModelName};
 pub use coverage::coverage_json;

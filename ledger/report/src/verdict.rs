@@ -85,6 +85,8 @@ pub struct Verification {
     pub(crate) endings: Vec<Ending>,
     /// For a report with an older layout, the warning that its page denies an override.
     pub(crate) omitted_override: Option<String>,
+    /// The warning that the report's cases got answers which were revoked.
+    pub(crate) revocations: Option<String>,
     /// The time up to which the report accounts for entries.
     pub as_of: Option<Micros>,
     /// Whether that time is before the end of the report's period.
@@ -224,6 +226,7 @@ pub fn verify_with_cases(
         outdated: None,
         endings: Vec::new(),
         omitted_override: None,
+        revocations: None,
         as_of: None,
         ends_early: false,
         unproved_list,
@@ -413,6 +416,7 @@ impl Verification {
             self.endings = endings(current);
         }
 
+        self.revocations = page::cache::count_revocations(selection.bundle);
         self.omitted_override = omitted_override_warning(selection);
         if let Some(warning) = &self.omitted_override {
             self.report.caveats.insert(0, warning.clone());
@@ -649,7 +653,9 @@ fn tally(selection: &Selection<'_>) -> String {
         .map(|retractions| format!("; {retractions}"));
     let answer = selection.governed();
     let retracted = retracted.unwrap_or_default();
-    format!("{answer} ({}){retracted}", counts.join(", "))
+    let unapproved = page::cache::count_unapproved(selection.bundle);
+    let unapproved = unapproved.map_or_else(String::new, |calls| format!("; {calls}"));
+    format!("{answer} ({}){retracted}{unapproved}", counts.join(", "))
 }
 
 /// Returns a warning if the current rules answer differently from the report's.

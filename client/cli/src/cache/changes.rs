@@ -2,14 +2,13 @@
 
 use std::process::ExitCode;
 
-use anyhow::{Context as _, bail, ensure};
-use candor_client::internal::output_of;
+use anyhow::{Context as _, ensure};
 use candor_client::{ChangeOptions, Client, ErrorCode, Revocations};
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Body, Op, Subject};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
-use clap::{ArgGroup, Args};
+use clap::Args;
 use serde_json::json;
 
 use super::{Wait, parse_digest};
@@ -52,17 +51,10 @@ pub(crate) struct SupersedeArgs {
 #[derive(Args)]
 #[command(after_help = "\
 Example:
-  candor cache revoke 3f9a1c07 --reason hallucination")]
-#[command(group = ArgGroup::new("answer").args(["fingerprint", "case", "entry"]).required(true))]
+  candor cache revoke --case chat-17 --reason hallucination")]
 pub(crate) struct RevokeArgs {
-    /// Fingerprint of the result, or a prefix of at least 8 hex digits.
-    fingerprint: Option<String>,
-    /// Revoke the cached answer that this case got.
-    #[arg(long, value_name = "ID")]
-    case: Option<String>,
-    /// Revoke the cached answer of the call, the hit or the write in this entry.
-    #[arg(long, value_name = "SEQ")]
-    entry: Option<u64>,
+    #[command(flatten)]
+    answer: AnswerArgs,
     /// Digest of the output, which may have been replaced or erased since. Default: the newest.
     #[arg(long, value_name = "DIGEST", conflicts_with_all = ["case", "entry"])]
     output_hash: Option<String>,
@@ -70,19 +62,33 @@ pub(crate) struct RevokeArgs {
     reason: ReasonArgs,
 }
 
-/// Undo the revocation of a cached result.
+/// Undo the revocation of a cached answer.
 ///
 /// The result keeps its original expiry time. The results that were revoked with it are reinstated
 /// too.
 #[derive(Args)]
 pub(crate) struct ReinstateArgs {
-    /// Fingerprint of the result, or a prefix of at least 8 hex digits.
-    fingerprint: String,
+    #[command(flatten)]
+    answer: AnswerArgs,
     /// Digest of the output to reinstate. Default: the most recently revoked output.
-    #[arg(long, value_name = "DIGEST")]
+    #[arg(long, value_name = "DIGEST", conflicts_with_all = ["case", "entry"])]
     output_hash: Option<String>,
     #[command(flatten)]
     reason: ReasonArgs,
+}
+
+/// The ways to name an answer.
+#[derive(Args)]
+#[group(required = true, multiple = false)]
+struct AnswerArgs {
+    /// Fingerprint of the result, or a prefix of at least 8 hex digits.
+    fingerprint: Option<String>,
+    /// The answer that this case got.
+    #[arg(long, value_name = "ID")]
+    case: Option<String>,
+    /// The answer of the call, the hit or the write in this entry.
+    #[arg(long, value_name = "SEQ")]
+    entry: Option<u64>,
 }
 
 /// Runs `candor cache supersede`.
@@ -109,13 +115,16 @@ pub(super) fn supersede(args: &SupersedeArgs, output: Output) -> anyhow::Result<
 pub(super) fn revoke(args: &RevokeArgs, output: Output) -> anyhow::Result<ExitCode> {
     let given = parse_output_hash(args.output_hash.as_deref())?;
     args.reason.run_change(async |client, reason, options| {
-        let (fingerprint, hash) = match (&args.fingerprint, &args.case, args.entry) {
-            (Some(text), ..) => find_output(&client, text, given, Op::CacheWrite).await?,
-            (_, Some(case), _) => output_of_case(&client, case).await?,
-            (.., entry) => output_of_entry(&client, Seq(entry.unwrap_or_default())).await?,
+        let changes = if let Some(text) = &args.answer.fingerprint {
+            let (fingerprint, hash) = find_output(&client, text, given, Op::CacheWrite).await?;
+            client
+                .revoke_answer(fingerprint, hash, reason, options)
+                .await?
+        } else {
+            let call = args.answer.call(&client).await?;
+            client.revoke_call(call, reason, options).await?
         };
-        let changes = client.revoke_answer(fingerprint, hash, reason, options);
-        report("revoked", fingerprint, changes.await?, output)
+        report("revoked", changes, output)
     })
 }
 
@@ -123,10 +132,16 @@ pub(super) fn revoke(args: &RevokeArgs, output: Output) -> anyhow::Result<ExitCo
 pub(super) fn reinstate(args: &ReinstateArgs, output: Output) -> anyhow::Result<ExitCode> {
     let given = parse_output_hash(args.output_hash.as_deref())?;
     args.reason.run_change(async |client, reason, options| {
-        let found = find_output(&client, &args.fingerprint, given, Op::CacheRevoke);
-        let (fingerprint, hash) = found.await?;
-        let changes = client.reinstate_answer(fingerprint, hash, reason, options);
-        report("reinstated", fingerprint, changes.await?, output)
+        let changes = if let Some(text) = &args.answer.fingerprint {
+            let (fingerprint, hash) = find_output(&client, text, given, Op::CacheRevoke).await?;
+            client
+                .reinstate_answer(fingerprint, hash, reason, options)
+                .await?
+        } else {
+            let call = args.answer.call(&client).await?;
+            client.reinstate_call(call, reason, options).await?
+        };
+        report("reinstated", changes, output)
     })
 }
 
@@ -145,36 +160,34 @@ async fn find_output(
     Ok((fingerprint, hash))
 }
 
-async fn output_of_case(client: &Client, id: &str) -> anyhow::Result<(Fingerprint, [u8; 32])> {
-    let case = candor_records::parse_subject(id).map_err(Usage)?;
-    match client.cached_outputs(&case).await?.as_slice() {
-        [] => bail!("no call of that case got a cached answer"),
-        [(_, fingerprint, hash)] => Ok((*fingerprint, *hash)),
-        several => {
-            let entries: Vec<_> = several.iter().map(|(seq, ..)| seq.to_string()).collect();
-            bail!(
-                "that case got several cached answers, in entries {}: choose one with `--entry`",
-                entries.join(", ")
-            )
-        }
-    }
-}
-
-async fn output_of_entry(client: &Client, seq: Seq) -> anyhow::Result<(Fingerprint, [u8; 32])> {
-    match output_of(client, &client.entry(seq).await?.entry).await? {
-        Some((fingerprint, Some(hash))) => Ok((fingerprint, hash)),
-        _ => bail!("entry {seq} has no cached answer"),
+impl AnswerArgs {
+    /// Returns the call that `--case` or `--entry` names.
+    async fn call(&self, client: &Client) -> anyhow::Result<Seq> {
+        let Some(id) = &self.case else {
+            return Ok(Seq(self.entry.unwrap_or_default()));
+        };
+        let case = candor_records::parse_subject(id).map_err(Usage)?;
+        Ok(client.answered_call(&case).await?)
     }
 }
 
 /// Prints the changes, and fails if some may be missing.
-fn report(
-    action: &str,
-    fingerprint: Fingerprint,
-    changes: Revocations,
-    output: Output,
-) -> anyhow::Result<ExitCode> {
+fn report(action: &str, changes: Revocations, output: Output) -> anyhow::Result<ExitCode> {
+    let Some(fingerprint) = changes.fingerprint else {
+        let recorded = &changes.requested.recorded;
+        let fields =
+            json!({ "fingerprint": null, "entry": recorded_json(recorded), "related": [] });
+        return output.print(fields, || {
+            format!(
+                "{action} an answer that is not cached\n{}",
+                recorded_text(recorded)
+            )
+        });
+    };
     print_changes(action, fingerprint, &changes, output)?;
+    if let Some(warning) = changes.warning() {
+        eprintln!("warning: {warning}");
+    }
 
     let problem = "the same answer may remain under other fingerprints";
     match changes.failure {

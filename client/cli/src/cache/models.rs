@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::Context as _;
+use candor_client::internal::no_successor;
 use candor_client::{Error, Retirement};
 use candor_ledger::entry::{Model, Subject};
 use candor_ledger::escape::escaped;
@@ -16,7 +17,7 @@ use crate::common::output::Output;
 /// The versions that a warning names.
 const ALTERNATIVES_MAX: usize = 20;
 
-/// Retire a model version, which ends all its cached results at once.
+/// Retire a model version, which ends all its cached results and withdraws its approval.
 ///
 /// Prints how many results that ended. No new result of that version is cached until
 /// `candor cache reinstate-model`.
@@ -25,20 +26,20 @@ const ALTERNATIVES_MAX: usize = 20;
 Example:
   candor cache supersede-model credit-risk/4.1 credit-risk/4.2 --reason retired")]
 pub(crate) struct SupersedeArgs {
-    /// Model version to retire, as `NAME/VERSION`. Write `/` and `%` inside a name as `%2F` and
-    /// `%25`.
+    /// Model version to retire, as `NAME/VERSION`, the way it was approved or cached. Write `/` and
+    /// `%` inside a name as `%2F` and `%25`.
     #[arg(value_parser = parse_model)]
     from: Model,
-    /// Model version that replaces it, as `NAME/VERSION`.
+    /// Model version that replaces it, if any does.
     #[arg(value_parser = parse_model)]
-    to: Model,
+    to: Option<Model>,
     #[command(flatten)]
     reason: ReasonArgs,
 }
 
 /// Let a retired model version have cached results again, as after a rollback.
 ///
-/// The results that its retirement ended stay ended.
+/// The results that its retirement ended stay ended, and the version needs a new approval.
 #[derive(Args)]
 #[command(after_help = "\
 Example:
@@ -54,7 +55,8 @@ pub(crate) struct ReinstateArgs {
 
 /// Runs `candor cache supersede-model`.
 pub(super) fn supersede(args: &SupersedeArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let SupersedeArgs { from, to, .. } = args;
+    let from = &args.from;
+    let to = &args.to.clone().unwrap_or_else(|| no_successor(from));
     args.reason.run_change(async |client, reason, options| {
         let retirement = match client.retire_model(from, to, reason, options).await {
             Ok(retirement) => retirement,
@@ -81,8 +83,12 @@ pub(super) fn supersede(args: &SupersedeArgs, output: Output) -> anyhow::Result<
                 Some(count) => format!("{count} cached results"),
                 None => "its cached results; these nodes or this token cannot count them".to_owned(),
             };
+            let successor = match &args.to {
+                Some(to) => format!("by               {to}\n"),
+                None => String::new(),
+            };
             format!(
-                "superseded model {from}\nby               {to}\nended            {ended}\n{}",
+                "superseded model {from}\n{successor}ended            {ended}\n{}",
                 recorded_text(&retirement.recorded)
             )
         })
@@ -101,7 +107,7 @@ pub(super) fn reinstate(args: &ReinstateArgs, output: Output) -> anyhow::Result<
         output.print(fields, || {
             let entries: Vec<_> = entries.iter().map(recorded_text).collect();
             format!(
-                "reinstated model {model}: its new results are cached again\n{}",
+                "reinstated model {model}: its new results are cached again\n{}\nIts uses need a new approval.",
                 entries.join("\n")
             )
         })
@@ -121,7 +127,7 @@ fn explain_refusal(error: &Error, from: &Model, to: &Model) -> Option<String> {
     }
 }
 
-/// A retirement that ended nothing most likely has a misspelt name.
+/// A retirement that ended nothing may have been meant for another version.
 fn describe_alternatives(model: &Model, retirement: &Retirement) -> String {
     let alternatives = &retirement.alternatives;
     if alternatives.is_empty() {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use candor_audit::{StatedQuestion, VerifiedEvidence};
+use candor_client::internal::revocation_evidence;
 use candor_client::internal::{AnchorOptionsExt as _, ClientExt as _};
 use candor_client::{AnchorOptions, AuditTrail, Client, EvidenceSet};
 use candor_ledger::anchoring::AuditOptions;
@@ -103,17 +104,23 @@ impl AnchorArgs {
         Ok(file)
     }
 
-    /// Returns the evidence of all cases that a subject's ID stands for.
+    /// Returns the evidence of all cases that a subject's ID stands for, and of their revocations.
     pub(crate) async fn prove_all(
         &self,
         client: &Client,
         (first, further): (AuditTrail, Vec<AuditTrail>),
         with_contents: bool,
     ) -> anyhow::Result<EvidenceSet> {
+        let options = self.options()?;
+        let anchors = (!self.no_anchors).then_some(&options);
+        let cases: Vec<_> = further.iter().chain([&first]).collect();
+        let revocations = revocation_evidence(client, &cases, anchors).await?;
+
         let mut set = EvidenceSet::from(self.prove(client, first, with_contents).await?);
         for trail in further {
             set.push(self.prove(client, trail, with_contents).await?);
         }
+        set.extend(revocations);
         Ok(set)
     }
 }

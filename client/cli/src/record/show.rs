@@ -9,7 +9,7 @@ use candor_client::internal::{
     CaseSetExt as _, ClientExt as _, StoryExt as _, Verb, cases_to_export, cases_to_follow,
     cases_to_show, is_remark,
 };
-use candor_client::{Client, ErrorCode, Gap, Recorded, Search, Story};
+use candor_client::{Client, ErrorCode, Gap, Recorded, RevokedAnswer, Search, Story};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::rules::ID_FIELDS;
@@ -446,6 +446,7 @@ fn to_json(timeline: &Story) -> anyhow::Result<Value> {
         "events": events.collect::<Result<Vec<_>, _>>()?,
         "models": models.collect::<Result<Vec<_>, _>>()?,
         "results": results.collect::<Result<Vec<_>, _>>()?,
+        "revoked": timeline.revoked.iter().map(RevokedAnswer::to_json).collect::<Vec<_>>(),
         "contents": contents.collect::<Vec<_>>(),
     });
     Ok(fields)

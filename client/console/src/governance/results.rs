@@ -215,7 +215,8 @@ fn unknown_words(judgement: &Judgement) -> BTreeMap<u64, UnknownWord> {
     by_entry.collect()
 }
 
-fn unapproved_uses(case: &Case<'_>, judgement: &Judgement) -> BTreeMap<u64, UnapprovedUse> {
+/// Returns the answer to "Approved?" for each record for which no approval was in force.
+pub(super) fn lacking_approvals(judgement: &Judgement) -> BTreeMap<Seq, Rating> {
     let mut ratings = BTreeMap::new();
     for finding in &judgement.findings {
         let rating = finding.rating();
@@ -227,7 +228,11 @@ fn unapproved_uses(case: &Case<'_>, judgement: &Judgement) -> BTreeMap<u64, Unap
             *worst = rating.max(*worst);
         }
     }
+    ratings
+}
 
+fn unapproved_uses(case: &Case<'_>, judgement: &Judgement) -> BTreeMap<u64, UnapprovedUse> {
+    let ratings = lacking_approvals(judgement);
     let mut uses = BTreeMap::new();
     for record in case.records() {
         let Some(rating) = ratings.get(&record.entry.seq) else {

@@ -126,6 +126,7 @@ impl<'c> CandidateReader<'c> {
             trail,
             models: Vec::new(),
             results: Vec::new(),
+            revoked: Vec::new(),
             contents: BTreeMap::new(),
         };
         let mut transcript = self.client.read_transcript(&mut story, None, 0).await?;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow};
-use candor_client::internal::{AnchorOptionsExt as _, ClientExt as _};
+use candor_client::internal::{AnchorOptionsExt as _, AuditTrailExt as _, ClientExt as _};
 use candor_client::{AuditTrail, Client};
 use candor_ledger::contents::DisclosedRecord;
 use candor_ledger::entry::{Entry, Subject};
@@ -17,7 +17,7 @@ use candor_report::contents::{Hidden, StatedTexts, withhold_from_person};
 use candor_report::{evidence_file_name, later_change_warning};
 
 use super::receipt::anchor_options;
-use super::{Disclosure, ReportArgs, explanations, person};
+use super::{Disclosure, ReportArgs, explanations};
 
 /// The additions to one case that the report's file gets.
 #[derive(Clone, Copy)]
@@ -75,7 +75,7 @@ pub(super) async fn fetch(
         let evidence = if withheld.is_empty() {
             trail.evidence(&[])?
         } else {
-            person::extract(trail.clone(), &shown)?
+            trail.clone().extract(&shown)?
         };
         let mut options = anchor_options();
         options.set_embedded(args.evidence.is_none());

@@ -9,8 +9,8 @@ use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::judge::findings::violations;
 use candor_records::judge::mandate::{Judgement, Question};
-use candor_report::Scope;
 use candor_report::strays::{EventCounter, EventCounts, StrayGroup};
+use candor_report::{CacheUses, Scope};
 use tokio::task::block_in_place;
 
 use crate::counts::pluralize;
@@ -29,6 +29,8 @@ pub(super) struct PeriodEvents<'a> {
     pub(super) scope: &'a Scope,
     /// Whether a case file has every event of the scope, also those of cases that are not named.
     pub(super) has_case_file: bool,
+    /// The calls in scope that are no events, because they have no record.
+    pub(super) cache_uses: Vec<CacheUses>,
 }
 
 impl PeriodEvents<'_> {

@@ -28,6 +28,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 mod annex;
 mod assemble;
 pub(crate) mod backdated;
+mod cache;
 pub(crate) mod candidates;
 mod case;
 pub(crate) mod case_file;
@@ -461,6 +462,7 @@ impl ReportArgs {
             judge: &judge,
             scope: &scope,
             has_case_file: false,
+            cache_uses: Box::pin(cache::uses(&tables, &scope)).await?,
         };
         let assembly = self.assemble(sources, &tables, &events, &issuer, output);
         let (mut bundle, outline, written) = Box::pin(assembly).await?;
@@ -468,12 +470,8 @@ impl ReportArgs {
 
         let mut warnings = warnings(&bundle, &outline);
         warnings.append(&mut review.warnings);
-        warnings.extend(
-            self.gaps
-                .iter()
-                .chain(&self.filter.left_out)
-                .map(|gap| format!("the report does not cover {gap}")),
-        );
+        let gaps = self.gaps.iter().chain(&self.filter.left_out);
+        warnings.extend(gaps.map(|gap| format!("the report does not cover {gap}")));
         let annexes = Annexes {
             tables: &tables,
             judge: &judge,
@@ -492,6 +490,9 @@ impl ReportArgs {
         stated.remarks.extend(remarks::recoveries(sources, &scope));
         let strays = Box::pin(remarks::strays(sources, &tables, &judge, &mut warnings));
         stated.remarks.extend(strays.await?);
+        stated.revocations =
+            Box::pin(cache::revocations(client, &tables, &scope, &outline.cases)).await?;
+        stated.cache_uses.clone_from(&events.cache_uses);
         stated.issuer = Some(issuer);
         if scope.person.is_none() {
             stated.tokens = Some(issuer::tokens(client, &outline.actors).await);
@@ -751,7 +752,7 @@ async fn concurrently<T>(
 }
 
 /// Returns the IDs of the cases in scope, newest first, and for a period what its proof needs.
-/// Fails if there is none, unless cases of the period have expired.
+/// Fails if there is none, unless the period has expired cases, or calls outside any case.
 async fn select_cases(
     tables: &Tables,
     events: &PeriodEvents<'_>,
@@ -764,7 +765,7 @@ async fn select_cases(
         ids.retain(|id| cases.contains(id));
         period_cases = Some(cases);
     }
-    if !ids.is_empty() {
+    if !ids.is_empty() || !events.cache_uses.is_empty() {
         return Ok((ids, period_cases));
     }
 

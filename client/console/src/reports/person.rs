@@ -7,9 +7,8 @@
 use std::collections::BTreeSet;
 
 use candor_client::internal::{CandidateReviewExt as _, person_scope};
-use candor_client::{AuditTrail, CandidateReason, CandidateReview, Client};
+use candor_client::{CandidateReason, CandidateReview, Client};
 use candor_ledger::entry::{Body, Entry, tenant};
-use candor_ledger::evidence::{Claim, Evidence};
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{By, Name};
 use candor_records::case::lineage::{Follow, Lineage};
@@ -215,18 +214,4 @@ impl Person {
 /// Returns whether an entry is an approval whose mandate lists who may decide or review.
 pub(super) fn names_staff(entry: &Entry) -> bool {
     Record::of(entry).is_some_and(|record| record.has(FIRST_AUTHORITY))
-}
-
-/// Proves each of the `shown` entries by itself, because they have gaps.
-pub(super) fn extract(mut trail: AuditTrail, shown: &BTreeSet<Seq>) -> anyhow::Result<Evidence> {
-    trail
-        .entries
-        .retain(|event| shown.contains(&event.entry.seq));
-    let mut evidence = trail.evidence(&[])?;
-    let sealed = trail.entries.iter().filter(|event| event.path.is_some());
-    let claims = sealed.map(|event| Claim::Entry {
-        seq: event.entry.seq,
-    });
-    evidence.claims = claims.collect();
-    Ok(evidence)
 }

@@ -16,6 +16,7 @@ use datafusion::prelude::SessionContext;
 use futures::TryStreamExt as _;
 use tokio::sync::{Mutex, OnceCell, Semaphore};
 
+pub(crate) mod cache_uses;
 pub(crate) mod field;
 pub(crate) mod guard;
 pub(crate) mod isolated;
@@ -56,8 +57,9 @@ pub(crate) const VIEWS: [(&str, &str, &str); 8] = [
     ("tools", "tool", "Tool calls."),
 ];
 
-/// The definition of the view `sdk_cache`.
+/// The definitions of the views `sdk_cache` and `all_calls`.
 pub(crate) const SDK_CACHE_SQL: &str = include_str!("sdk_cache.sql");
+pub(crate) const ALL_CALLS_SQL: &str = include_str!("all_calls.sql");
 
 /// The number of queries that run concurrently. Others wait.
 const CONCURRENT_QUERIES: usize = 4;

@@ -24,7 +24,8 @@ tenant, unless you pass `--all-tenants`.
 | `required_reviews` | One per decision or call that [needs a review](#results-of-cases), by its mandate, its own `review_required`, or an act that is in doubt. |
 | `unapproved_uses` | One per decision or call [without an approval in force](#results-of-cases). |
 | `record_reads` | One per access and [record whose contents it read](#reads). |
-| `sdk_cache` | One per write of a result that no gateway cached, and per hit on it that no call's record names. It has `seq`, `time`, `model`, `is_hit`, `tokens_input` and `tokens_output`. |
+| `all_calls` | One per row of `calls` and of `sdk_cache`. Every count of calls, hits and savings goes by it. It has `seq`, `occurred`, `model`, `model_version`, `environment`, `status`, `is_hit`, `cost`, `cost_saved` and the four counts of tokens. A hit has only saved tokens. |
+| `sdk_cache` | One per call that a program recorded only by using the cache: a write, a lost conflict, or a hit. A write does not count if its case has a call of that model. It has `seq`, `time`, `tenant`, `model`, `model_version`, `is_hit`, `is_semantic`, `tokens_input` and `tokens_output`. |
 | `ledger` | All entries of the tenant. In the queries of a report, `entries` and every view except `lifecycle` are restricted to the report's cases, and `ledger` is not. |
 | `verdicts` | Only in a report: the number of `cases` for each `question` and `answer` of the [judgement](../guides/mandates.md#the-five-questions). An answer is `yes`, `as_stated`, `not_evidenced` or `no`. |
 | `interventions` | Only in a report: the `seq` of each review that [counts as a human intervention](../guides/reports.md#what-the-law-tables-count). |
@@ -60,7 +61,7 @@ These tables have the results that a case's page shows, without retracted record
 | | `is_waiting` | The review is missing. |
 | | `is_overdue` | It is missing, and can no longer arrive in time. |
 | | `is_self_reviewed` | Only the actor that decided vouches for the review. |
-| `unapproved_uses` | `seq` | The decision or call. |
+| `unapproved_uses` | `seq` | The decision or call, or the row of `sdk_cache`. |
 | | `is_stated` | It was approved only as stated afterwards. |
 | | `answering_version` | The [version that answered](../guides/mandates.md#which-model-answered), if it is not the record's `model_version`. |
 

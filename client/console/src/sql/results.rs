@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
+use candor_records::judge::mandate::Rating;
 use datafusion::arrow::array::{
     ArrayRef, AsArray as _, BooleanArray, Int64Array, RecordBatch, StringArray, UInt64Array,
 };
 use tokio::task::block_in_place;
 
+use super::cache_uses::CacheUse;
 use super::{Tables, session};
 use crate::governance::{
     RequiredReview, ResultChange, StoredReview, Summaries, UnapprovedUse, UnknownWord,
@@ -51,7 +53,9 @@ impl Tables {
         }
 
         let _registering = self.registering.lock().await;
-        session::register_views_for(self.context(), &sql).await
+        let may_have_sdk_cache =
+            session::lacks_sdk_cache(self.context(), &sql)? && self.may_have_cache_uses()?;
+        session::register_views_for(self.context(), &sql, may_have_sdk_cache).await
     }
 
     /// Returns the rows of the computed tables that a statement names.
@@ -105,8 +109,25 @@ impl Tables {
             }
         };
         self.replay_all_tenants(apply).await?;
-        self.register_in_scope(UNAPPROVED, unapproved_table(&rows)?)
-            .await
+        let context = self.context();
+        let of_cases = context.read_batch(unapproved_table(&rows)?)?;
+        let of_cases = session::in_scope(context, of_cases, "seq").await?;
+
+        // A report's tables have only its cases.
+        rows.clear();
+        if !session::is_of_report(context)? {
+            let add = |call: CacheUse<'_>| {
+                let row = call.lacking_approval.map(|rating| UnapprovedUse {
+                    is_stated: rating == Rating::AsStated,
+                    answering_version: None,
+                });
+                set(&mut rows, call.seq.0, row);
+            };
+            self.each_cache_use(Micros(0)..=Micros::MAX, add).await?;
+        }
+        let of_cache = context.read_batch(unapproved_table(&rows)?)?;
+        context.register_table(UNAPPROVED, of_cases.union(of_cache)?.into_view())?;
+        Ok(())
     }
 
     fn load_expired(&self) -> anyhow::Result<()> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::{anyhow, ensure};
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
-use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray};
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, SchemaRef};
 use datafusion::common::tree_node::TreeNodeRecursion;
@@ -21,7 +21,9 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use super::segments::{FindFiles, Segments, matching_files};
-use super::{SDK_CACHE_SQL, Scope, VIEWS, field, marked, names, persons, predicates, reads};
+use super::{
+    ALL_CALLS_SQL, SDK_CACHE_SQL, Scope, VIEWS, field, marked, names, persons, predicates, reads,
+};
 use crate::replica::Snapshot;
 use crate::replica::rows::schema;
 use crate::replica::seq_set::SeqSet;
@@ -29,11 +31,15 @@ use crate::replica::seq_set::SeqSet;
 /// The table with the `seq` of each entry in a [`Scope`].
 const SCOPE_TABLE: &str = "report_scope";
 
+/// The table with the models whose rows of `sdk_cache` pass a page's filter.
+const FILTER_TABLE: &str = "page_filter";
+
 pub(super) const TOO_LARGE: &str =
     "the query needs more memory than it may use: check its joins, or select fewer rows";
 
 const READS: &str = "record_reads";
 const SDK_CACHE: &str = "sdk_cache";
+const ALL_CALLS: &str = "all_calls";
 
 /// A future that builds a query.
 pub(super) type Statement = BoxFuture<'static, Result<DataFrame>>;
@@ -139,6 +145,8 @@ pub(super) async fn open(
     let unscoped = entries.clone();
     context.register_table("ledger", unscoped.clone().into_view())?;
     if let Some(scope) = scope {
+        register_filter(&context, &scope)?;
+
         // Evaluate the condition once, and not in each of a report's queries.
         let within = scope.within.as_deref().unwrap_or("TRUE");
         let condition = &scope.condition;
@@ -183,9 +191,44 @@ pub(super) async fn open(
     Ok(context)
 }
 
-/// Registers the views that take long to plan, if a statement names them.
+/// A page's filter goes by columns that the cache's entries lack. They have no environment either.
+fn register_filter(context: &SessionContext, scope: &Scope) -> anyhow::Result<()> {
+    let param = |wanted| scope.params.iter().find(|(name, _)| name == wanted);
+    let Some(((_, model), (_, environment))) = param("model").zip(param("environment")) else {
+        return Ok(());
+    };
+
+    let mut models = Vec::new();
+    if environment.is_empty() {
+        models = vec![model.clone(), candor_records::record::names::name(model)];
+    }
+    let models: ArrayRef = Arc::new(StringArray::from(models));
+    context.register_batch(
+        FILTER_TABLE,
+        RecordBatch::try_from_iter([("model", models)])?,
+    )?;
+    Ok(())
+}
+
+/// Returns whether the tables are restricted to a report's cases.
+pub(super) fn is_of_report(context: &SessionContext) -> anyhow::Result<bool> {
+    Ok(context.table_exist(SCOPE_TABLE)? && !context.table_exist(FILTER_TABLE)?)
+}
+
+/// Returns whether a statement, in lower case, needs the view `sdk_cache` and it is not there yet.
+pub(super) fn lacks_sdk_cache(context: &SessionContext, sql: &str) -> anyhow::Result<bool> {
+    let is_named = sql.contains(SDK_CACHE) || sql.contains(ALL_CALLS);
+    Ok(is_named && !context.table_exist(SDK_CACHE)?)
+}
+
+/// Registers the views that take long to plan, if a statement names them. `sdk_cache` reads every
+/// hit, unless it is known to have no rows.
 #[compiled_once]
-pub(super) async fn register_views_for(context: &SessionContext, sql: &str) -> anyhow::Result<()> {
+pub(super) async fn register_views_for(
+    context: &SessionContext,
+    sql: &str,
+    may_have_sdk_cache: bool,
+) -> anyhow::Result<()> {
     let sql = sql.to_ascii_lowercase();
     if sql.contains(READS) && !context.table_exist(READS)? {
         for function in reads::functions() {
@@ -194,9 +237,20 @@ pub(super) async fn register_views_for(context: &SessionContext, sql: &str) -> a
         let view = context.sql(reads::VIEW).await?;
         register_in_scope(context, READS, view, "record_seq").await?;
     }
-    if sql.contains(SDK_CACHE) && !context.table_exist(SDK_CACHE)? {
-        let view = context.sql(SDK_CACHE_SQL).await?;
+    if lacks_sdk_cache(context, &sql)? {
+        let mut view = context.sql(SDK_CACHE_SQL).await?;
+        if !may_have_sdk_cache {
+            let schema = Arc::new(view.schema().as_arrow().clone());
+            view = context.read_batch(RecordBatch::new_empty(schema))?;
+        } else if context.table_exist(FILTER_TABLE)? {
+            let chosen = context.table(FILTER_TABLE).await?;
+            view = view.join(chosen, JoinType::LeftSemi, &["model"], &["model"], None)?;
+        }
         context.register_table(SDK_CACHE, view.into_view())?;
+    }
+    if sql.contains(ALL_CALLS) && !context.table_exist(ALL_CALLS)? {
+        let view = context.sql(ALL_CALLS_SQL).await?;
+        context.register_table(ALL_CALLS, view.into_view())?;
     }
     Ok(())
 }
@@ -205,15 +259,23 @@ pub(super) async fn register_views_for(context: &SessionContext, sql: &str) -> a
 pub(super) async fn register_in_scope(
     context: &SessionContext,
     name: &str,
-    mut table: DataFrame,
+    table: DataFrame,
     seq: &str,
 ) -> anyhow::Result<()> {
-    if context.table_exist(SCOPE_TABLE)? {
-        let scope = context.table(SCOPE_TABLE).await?;
-        table = table.join(scope, JoinType::LeftSemi, &[seq], &["seq"], None)?;
-    }
-    context.register_table(name, table.into_view())?;
+    context.register_table(name, in_scope(context, table, seq).await?.into_view())?;
     Ok(())
+}
+
+pub(super) async fn in_scope(
+    context: &SessionContext,
+    table: DataFrame,
+    seq: &str,
+) -> anyhow::Result<DataFrame> {
+    if !context.table_exist(SCOPE_TABLE)? {
+        return Ok(table);
+    }
+    let scope = context.table(SCOPE_TABLE).await?;
+    Ok(table.join(scope, JoinType::LeftSemi, &[seq], &["seq"], None)?)
 }
 
 /// Returns a future that parses a read-only statement.

@@ -69,10 +69,9 @@ fn entry_of_row(query: SavedQuery) -> &'static str {
 /// Returns the first day whose entries a query can need, or an empty text for all. Nothing counts as
 /// having occurred after it was recorded, but a join can lead to earlier entries.
 pub(super) fn first_day(query: SavedQuery, params: &[(String, String)]) -> &str {
+    let has_join = query.sql.contains("JOIN") || query.sql.contains("all_calls");
     match params.iter().find(|(name, _)| name == "since") {
-        Some((_, since)) if !query.sql.contains("JOIN") => {
-            since.get(.."YYYY-MM-DD".len()).unwrap_or_default()
-        }
+        Some((_, since)) if !has_join => since.get(.."YYYY-MM-DD".len()).unwrap_or_default(),
         _ => "",
     }
 }

@@ -15,7 +15,7 @@ use crate::publish::manifest::Manifest;
 use crate::publish::store::{LAYOUT, MANIFESTS, relative_path};
 use crate::publish::tables::{Table, questions};
 use crate::sql::saved::SavedQuery;
-use crate::sql::{SDK_CACHE_SQL, VIEWS};
+use crate::sql::{ALL_CALLS_SQL, SDK_CACHE_SQL, VIEWS};
 
 pub(super) const SHOW_MANIFESTS: &str = "SHOW CREATE TABLE stored_manifests";
 
@@ -145,6 +145,10 @@ impl Published {
         let sdk_cache = dialect::translate_view(SDK_CACHE_SQL)?;
         tables.push(("ledger".to_owned(), "SELECT * FROM entries".to_owned()));
         tables.push(("sdk_cache".to_owned(), sdk_cache));
+        tables.push((
+            "all_calls".to_owned(),
+            dialect::translate_view(ALL_CALLS_SQL)?,
+        ));
 
         // Trino analyses every clause, so leave out those that nothing names.
         let mut named: BTreeSet<_> = words(&select).collect();

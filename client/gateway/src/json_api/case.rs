@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use candor_client::internal::{ANY_KIND, search_for};
 use candor_client::internal::{
     ClientExt as _, ExportedCases, StoryExt as _, Verb, cases_to_export, other_cases,
-    outputs_in_cache,
+    outputs_in_cache, revocation_evidence,
 };
 use candor_client::{
     AnchorOptions, AuditTrail, CaseMember, CaseSet, Client, Error, ErrorCode, EvidenceSet, Gap,
@@ -122,6 +122,10 @@ struct Case {
     judgement: Value,
     /// Its records, oldest first.
     records: Vec<Record>,
+    /// Its answers that stand revoked. Each has the entries of its `calls`, and the `entry`, `time`,
+    /// `actor` and `reason` of the revocation.
+    #[schemars(with = "Vec<Map<String, Value>>")]
+    revoked: Vec<Value>,
     /// The contents that were erased.
     erased: Vec<ContentName>,
     /// The events of the models that its records name, such as approvals.
@@ -222,6 +226,11 @@ async fn show(call: ApiCall, query: CaseQuery) -> Result<Case, Problem> {
             .await?
             .to_json(),
         records: Record::from_entries(&call.client, &entries).await?,
+        revoked: story
+            .revoked
+            .iter()
+            .map(candor_client::RevokedAnswer::to_json)
+            .collect(),
         erased: erased_contents(&story.trail),
         models: Record::from_entries(&call.client, &models).await?,
         timeline,
@@ -343,11 +352,14 @@ async fn get_evidence(call: ApiCall, query: EvidenceQuery) -> Result<Evidence, P
         _memory = Some(reserve_for_export(&call, further.iter().chain([&first]))?);
     }
 
+    let cases: Vec<_> = further.iter().chain([&first]).collect();
+    let revocations = revocation_evidence(client, &cases, Some(&options)).await?;
     let prove = |trail| client.prove_trail(trail, with_contents, Some(&options));
     let mut set = EvidenceSet::from(prove(first).await?);
     for trail in further {
         set.push(prove(trail).await?);
     }
+    set.extend(revocations);
 
     let mut warnings = Vec::from_iter(set.files().find_map(credentials::warning_for_evidence));
     let left_out = left_out.iter().take(MAX_WARNINGS);

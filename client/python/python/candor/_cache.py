@@ -27,6 +27,7 @@ from candor._warnings import warn
 
 _Output = TypeVar("_Output")
 _Parameters = ParamSpec("_Parameters")
+_Successor = str | int | tuple[str, str] | None
 
 _ALTERNATIVES_MAX = 10
 """The versions that a warning names."""
@@ -161,8 +162,11 @@ class Cache(BaseClient):
 
         With `sealed=False`, it waits only for the commit. `receipt` fetches the proof later.
 
+        If another caller was first with a different output, that one stays. The result's `conflict`
+        is then true.
+
         Raises:
-            Conflict: A different output is already cached for `fields`.
+            Refused: The output is barred, or its model is retired.
         """
         call = self._connection.set_attested(
             to_fields(fields), to_bytes(output), to_seconds(ttl), sealed
@@ -182,13 +186,16 @@ class Cache(BaseClient):
         """Lists every call that received a cached answer, oldest first, with its `persons`."""
         return [json.loads(call) for call in self._connection.recipients(to_target(fields))]
 
-    def revoke(self, fields: FieldsLike | str, reason: str) -> Recorded:
-        """Revokes the newest cached result for `fields`, or for a fingerprint string."""
-        return cast(Recorded, self._connection.revoke(to_target(fields), reason))
+    def revoke(self, fields: FieldsLike | str | Recorded, reason: str) -> Recorded:
+        """Revokes the newest answer for `fields` or a fingerprint, or that of a case or a call.
 
-    def reinstate(self, fields: FieldsLike | str, reason: str) -> Recorded:
-        """Undoes the latest revocation of a cached result."""
-        return cast(Recorded, self._connection.reinstate(to_target(fields), reason))
+        A case is named as `decision:ID`, and a call by its record.
+        """
+        return cast(Recorded, self._connection.revoke(_to_answer(fields), reason))
+
+    def reinstate(self, fields: FieldsLike | str | Recorded, reason: str) -> Recorded:
+        """Undoes the latest revocation of an answer, which is named as for `revoke`."""
+        return cast(Recorded, self._connection.reinstate(_to_answer(fields), reason))
 
     def supersede(
         self, fields: FieldsLike | str, successor: FieldsLike | str, reason: str
@@ -198,10 +205,11 @@ class Cache(BaseClient):
         return cast(Recorded, call)
 
     def retire_model(
-        self, model: str, version: str | int, *, successor: str | int | tuple[str, str], reason: str
+        self, model: str, version: str | int, *, successor: _Successor = None, reason: str
     ) -> Retirement:
-        """Ends all cached results of a model version, and bars new ones. It warns if it ends none.
+        """Ends all cached results of a model version, bars new ones, and withdraws its approval.
 
+        It warns if it ends no result, and raises if nothing in the ledger has that name.
         `successor` is the version that replaces it, or the name and version of another model.
         """
         models = _to_models(model, version, successor)
@@ -307,13 +315,13 @@ class AsyncCache(BaseClient):
         """See `Client.recipients`."""
         return [json.loads(call) for call in await self._connection.recipients(to_target(fields))]
 
-    async def revoke(self, fields: FieldsLike | str, reason: str) -> Recorded:
+    async def revoke(self, fields: FieldsLike | str | Recorded, reason: str) -> Recorded:
         """See `Client.revoke`."""
-        return cast(Recorded, await self._connection.revoke(to_target(fields), reason))
+        return cast(Recorded, await self._connection.revoke(_to_answer(fields), reason))
 
-    async def reinstate(self, fields: FieldsLike | str, reason: str) -> Recorded:
+    async def reinstate(self, fields: FieldsLike | str | Recorded, reason: str) -> Recorded:
         """See `Client.reinstate`."""
-        return cast(Recorded, await self._connection.reinstate(to_target(fields), reason))
+        return cast(Recorded, await self._connection.reinstate(_to_answer(fields), reason))
 
     async def supersede(
         self, fields: FieldsLike | str, successor: FieldsLike | str, reason: str
@@ -323,7 +331,7 @@ class AsyncCache(BaseClient):
         return cast(Recorded, await call)
 
     async def retire_model(
-        self, model: str, version: str | int, *, successor: str | int | tuple[str, str], reason: str
+        self, model: str, version: str | int, *, successor: _Successor = None, reason: str
     ) -> Retirement:
         """See `Client.retire_model`."""
         models = _to_models(model, version, successor)
@@ -351,6 +359,10 @@ def to_target(fields: FieldsLike | str) -> Fields | str:
     return fields if isinstance(fields, str) else to_fields(fields)
 
 
+def _to_answer(fields: FieldsLike | str | Recorded) -> Fields | str | Recorded:
+    return fields if isinstance(fields, Recorded) else to_target(fields)
+
+
 def _to_moment(time: TimeBound | None, entry: int | None) -> tuple[str | None, int | None]:
     if (time is None) == (entry is None):
         raise TypeError("pass either `time` or `entry`")
@@ -358,8 +370,10 @@ def _to_moment(time: TimeBound | None, entry: int | None) -> tuple[str | None, i
 
 
 def _to_models(
-    model: str, version: str | int, successor: str | int | tuple[str, str]
-) -> tuple[tuple[str, str], tuple[str, str]]:
+    model: str, version: str | int, successor: _Successor
+) -> tuple[tuple[str, str], tuple[str, str] | None]:
+    if successor is None:
+        return (model, to_version(version)), None
     name, next_version = successor if isinstance(successor, tuple) else (model, successor)
     return (model, to_version(version)), (name, to_version(next_version))
 

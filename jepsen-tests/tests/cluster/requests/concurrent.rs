@@ -28,7 +28,7 @@ async fn a_write_that_is_refused_does_not_fail_those_that_travel_with_it() {
         client.set_attested(&fields(number), output, ttl).await
     };
     let stored = join_all((0..20).map(store)).await;
-    assert!(matches!(stored[0], Err(Error::Conflict { .. })));
+    assert!(stored[0].as_ref().unwrap().is_conflict());
     let Err(Error::Rejected { field, .. }) = &stored[1] else {
         panic!("{:?}", stored[1]);
     };

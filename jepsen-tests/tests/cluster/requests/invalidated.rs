@@ -69,7 +69,7 @@ async fn invalidated_results_are_never_served_and_every_attempt_is_recorded() {
     ];
 
     let conflict = client
-        .set_attested(&fields("new"), "other bytes", TTL)
+        .set(&fields("new"), "other bytes", TTL, SetOptions::default())
         .await;
     let Err(Error::Conflict {
         seq: conflict,

@@ -1,4 +1,5 @@
-//! One file with the evidence of several cases, as an ID of a session may need.
+//! One file with the evidence of several cases, as an ID of a session may need, or of a case and the
+//! revocations of its answers.
 
 use candor_ledger::evidence::EvidenceFile;
 use serde::Deserialize;
@@ -97,6 +98,12 @@ impl EvidenceSet {
         let texts = self.files().map(|file| file.render().trim_end().to_owned());
         let texts = texts.collect::<Vec<_>>().join(",\n");
         format!("{{\"format\":\"{FORMAT}\",\"evidence\":[\n{texts}\n]}}\n")
+    }
+}
+
+impl Extend<EvidenceFile> for EvidenceSet {
+    fn extend<Files: IntoIterator<Item = EvidenceFile>>(&mut self, files: Files) {
+        self.further.extend(files);
     }
 }
 

@@ -6,7 +6,7 @@ use crate::record::schema::{RecordKind, field};
 use crate::record::view::{Record, Revision};
 
 /// The characters that providers put between a model and its version.
-const SEPARATORS: [char; 5] = ['-', '@', ':', '_', '/'];
+pub const SEPARATORS: [char; 5] = ['-', '@', ':', '_', '/'];
 
 /// A stored name of a model, and its version if that is known.
 pub type VersionedName<'a> = (&'a str, Option<&'a str>);

@@ -73,6 +73,12 @@ pub(crate) fn check_model_event_under<'s>(
         return Ok(());
     }
 
+    // A version can be retired at once, and be approved again after its reinstatement.
+    let is_return = event == DeploymentApproved && last.is_some_and(|last| *last == Retired);
+    if revision >= Revision::V7 && (event == Retired || is_return) {
+        return Ok(());
+    }
+
     let predecessors: Vec<_> = predecessors.iter().map(|event| event.name()).collect();
     let expected = predecessors.join("` or `");
     match last {

@@ -16,6 +16,9 @@ use candor_records::judge::timeline::seconds;
 use candor_records::transcript::{Content, role};
 use serde::Serialize;
 
+const REVOKED: &str = "revoked";
+const ERASED: &str = "erased";
+
 /// One version of a cached result. Nothing in it is escaped.
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
@@ -101,9 +104,13 @@ impl ShownResult {
             1 => "served once".to_owned(),
             count => format!("served {count} times"),
         };
-        let ending = match self.endings.last() {
-            Some(ending) => ending.clone(),
-            None => format!("cached until {}", self.expires),
+        let ending = match self.endings.as_slice() {
+            [] => format!("cached until {}", self.expires),
+            // An erasure must not hide that the output was wrong.
+            [.., revoked, erased] if revoked.starts_with(REVOKED) && erased.starts_with(ERASED) => {
+                format!("{revoked}; {erased}")
+            }
+            [.., last] => last.clone(),
         };
         let model = self.model();
         let hardware = self.condition("hardware_class");
@@ -267,7 +274,7 @@ fn versions<'e>(evidence: &Evidence, entries: &[&'e Entry]) -> Vec<Version<'e>> 
                 let erased = versions.values_mut();
                 for version in erased.filter(|version| version.write.output_hash == erase.digest) {
                     version.note_expiry(entry.time);
-                    version.end(describe_change("erased", entry, &erase.reason));
+                    version.end(describe_change(ERASED, entry, &erase.reason));
                     version.is_erased = true;
                 }
                 continue;
@@ -284,7 +291,7 @@ fn versions<'e>(evidence: &Evidence, entries: &[&'e Entry]) -> Vec<Version<'e>> 
         version.note_expiry(entry.time);
         match &entry.body {
             Body::ReadHit(hit) => version.deliveries.push(ShownDelivery::new(entry, hit)),
-            Body::Revoke(change) => version.end(describe_change("revoked", entry, &change.reason)),
+            Body::Revoke(change) => version.end(describe_change(REVOKED, entry, &change.reason)),
             Body::Reinstate(change) => {
                 version.end(describe_change("reinstated", entry, &change.reason));
                 version.has_ended = false;

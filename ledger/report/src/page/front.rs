@@ -322,6 +322,12 @@ pub(super) fn write_violations(
         0 if selection.expired_rating().is_some() => {
             page.text("p", "No violation is recorded in the cases that remain.");
         }
+        0 if selection.bundle.unapproved_cache_uses() > 0 => {
+            page.text(
+                "p",
+                "No violation is recorded in a case. See the calls outside them, below.",
+            );
+        }
         0 if !selection.figures.trials.violations.is_empty() => {
             page.text("p", "No violation is recorded in real use.");
         }

@@ -6,7 +6,7 @@ use candor_records::record::layout::Layout;
 use super::exceptions::is_failed_test;
 use super::html::Html;
 use super::words::{counted, number};
-use super::{measures, totals};
+use super::{cache, measures, totals};
 use crate::bundle::Topic;
 use crate::cases::Selection;
 
@@ -42,6 +42,8 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, has_gaps: bool) 
         text.push(format!("{}.", expired.describe()));
     }
     text.extend(selection.totals.iter().flat_map(totals::objections));
+    let unapproved = cache::count_unapproved(selection.bundle);
+    text.extend(unapproved.iter().map(|calls| format!("{calls}.")));
     if is_unfair {
         text.push("A test of fairness failed.".to_owned());
     }
@@ -65,6 +67,8 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, has_gaps: bool) 
         text.push(format!("Harm is recorded in {}.", counted(harmed, "case")));
     }
 
+    text.extend(cache::count_revocations(selection.bundle).map(|answers| answers + "."));
+
     let lacks_evidence = if is_current {
         has_gaps
             || matches!(
@@ -82,7 +86,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, has_gaps: bool) 
         text.push("Not everything is evidenced: see below.".to_owned());
     }
 
-    let class = if has_violations || is_unfair || has_expired_violation {
+    let class = if has_violations || is_unfair || has_expired_violation || unapproved.is_some() {
         "no"
     } else if lacks_evidence
         || has_drifted

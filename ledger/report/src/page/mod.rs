@@ -14,6 +14,7 @@ use crate::cases::Selection;
 use crate::entries::Entries;
 
 mod accuracy;
+pub(crate) mod cache;
 mod case_names;
 mod counting;
 mod decisions;

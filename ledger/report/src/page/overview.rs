@@ -12,7 +12,7 @@ use super::exceptions::Violation;
 use super::front::{self, section};
 use super::html::{Html, Text};
 use super::words::{NAME_CHARS_MAX, day, number, truncate};
-use super::{decisions, gaps, headline, incidents, mandates, timelines, totals};
+use super::{cache, decisions, gaps, headline, incidents, mandates, timelines, totals};
 use crate::cases::Selection;
 use crate::issuer::DEFAULT_ACTOR;
 
@@ -28,7 +28,12 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
 }
 
 fn write_first_page(page: &mut Html, selection: &Selection<'_>, violations: &[Violation<'_>]) {
-    let gaps = [gaps::in_report(selection), gaps::in_cases(selection)].concat();
+    let gaps = [
+        gaps::in_report(selection),
+        cache::uses(selection.bundle),
+        gaps::in_cases(selection),
+    ]
+    .concat();
     let introduction = format!(
         "From a tamper-evident log of automated decisions, as it stood on {}. A case is one decision \
          or conversation. Each is checked against the terms on which the operator approved its AI model.",
@@ -67,7 +72,8 @@ fn write_first_page(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
         page,
         "What went wrong, and what was done about it",
         |page| {
-            let failures = incidents::failures(selection);
+            let mut failures = incidents::failures(selection);
+            failures.extend(cache::revocations(selection));
             if !failures.is_empty() {
                 write_items(page, &failures);
             }

@@ -11,12 +11,15 @@ use candor_records::record::view::{Record, value_text};
 use super::exceptions::{Violation, describe_findings};
 use super::html::Html;
 use super::words::{claim, counted, day, readable, without_digests};
-use super::{front, gaps, overview, timelines};
+use super::{cache, front, gaps, overview, timelines};
 use crate::bundle::Bundle;
 use crate::cases::{Case, Selection};
 
 /// The labels of the contents and erasable fields that give reasons.
 const REASONS: [&str; 4] = ["explanation", "reason", "reasons", "rationale"];
+
+const SHARED_CASE: &str =
+    "This case also concerns other people. Only the records that name you are shown.";
 
 pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
     page.line("<div class=\"front\">");
@@ -77,6 +80,7 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
         _ => format!("Records of {when}"),
     };
     page.text("h2", &heading);
+    cache::write_notices(page, selection, case);
 
     let contents = case.contents.outside_transcript(record.entry.seq);
     let are_proved = contents.iter().all(|content| content.is_proved);
@@ -117,9 +121,7 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     if is_shared && case.layout >= Layout::V4 {
         page.text("p class=\"notice\"", timelines::SHOWN_IN_PART);
     } else if is_shared {
-        let notice =
-            "This case also concerns other people. Only the records that name you are shown.";
-        page.text("p class=\"notice\"", notice);
+        page.text("p class=\"notice\"", SHARED_CASE);
     }
 
     if !inputs.is_empty() {

@@ -106,6 +106,8 @@ fn write_case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
         );
     }
 
+    super::cache::write_notices(page, selection, case);
+
     // A report on a person or on one case has it on its first pages.
     if !page.is_plain && !selection.leads_with_its_case() {
         write_conversation(page, &case.contents, &case.entries, case.layout);

@@ -8,7 +8,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::evidence::{Claim, Evidence};
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{By, Coverage, IndexReport, Name};
-use candor_ledger::internal::quoted;
+use candor_ledger::internal::{quoted, revocation};
 use candor_ledger::verify::{Outcome, Report, Verdict};
 use candor_records::case::lineage::is_turn;
 use candor_records::judge::timeline::{Timeline, seconds};
@@ -80,6 +80,7 @@ pub(crate) fn of_evidence(
         .any(is_turn);
     summary.unstated = stated.warning_for(&report.tenant, is_chat);
     summary.endings.extend(ending);
+    summary.revocations = describe_revocations(&entries).unwrap_or_default();
     if is_extract && report.outcome == Outcome::Proved {
         summary.warnings.insert(
             0,
@@ -103,6 +104,19 @@ pub(crate) fn of_evidence(
         summary.causes = unproved_claims(report);
     }
     summary
+}
+
+/// Describes the entries, unless one of them is no revocation.
+fn describe_revocations(entries: &[&Entry]) -> Option<Vec<String>> {
+    let describe = |entry: &&Entry| {
+        let reason = quoted(&cut(revocation::reason(entry)?, RESULT_CHARS_MAX));
+        let time = seconds(entry.time);
+        let seq = entry.seq;
+        Some(format!(
+            "its answer was revoked at {time}, in entry {seq}, as {reason}"
+        ))
+    };
+    entries.iter().map(describe).collect()
 }
 
 /// Summarises the verdict on a complete answer. `matches` are the entries under its names.
@@ -213,6 +227,10 @@ pub fn of_report(verified: &Verification, stated: &StatedQuestion) -> Summary {
         summary.warnings.insert(0, without_counts.to_owned());
     }
     if let Some(warning) = &verified.omitted_override {
+        summary.warnings.insert(0, warning.clone());
+    }
+
+    if let Some(warning) = &verified.revocations {
         summary.warnings.insert(0, warning.clone());
     }
 

@@ -67,6 +67,8 @@ pub struct Summary {
     pub(super) endings: Vec<Ending>,
     /// The clause on those endings that follows the answer.
     pub(super) ending: Option<String>,
+    /// If the file has only revocations, what they mean for the case that they accompany.
+    pub(super) revocations: Vec<String>,
     /// The text that replaces the answer otherwise.
     pub no_answer: &'static str,
     /// The spellings and keys that an answer about a person covers, or the events of a period.
@@ -147,6 +149,7 @@ impl Summary {
             lacks_receipt: false,
             endings: Vec::new(),
             ending: None,
+            revocations: Vec::new(),
             contents: ShownContents::default(),
             covers: None,
             vouched: vouching::describe(basis.outside),
@@ -166,6 +169,11 @@ impl Summary {
                 *self = other;
             }
             return;
+        }
+
+        if !other.revocations.is_empty() {
+            self.warnings.splice(..0, other.revocations);
+            return self.limit("that the revocation is of an answer in this case");
         }
 
         let answer = other.full_answer();

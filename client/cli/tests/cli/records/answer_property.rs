@@ -6,12 +6,13 @@ use std::convert::Infallible;
 use std::fs;
 use std::time::Duration;
 
-use candor_client::internal::{AnswerIds, Answers, ClientExt as _};
+use candor_client::internal::{AnswerIds, Answers, ClientExt as _, output_of};
 use candor_client::{
     AnswerSource, ChangeOptions, Client, ComputeOptions, Error, FieldsWithParameters, NewRecord,
 };
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::Fingerprint;
+use candor_ledger::ids::Seq;
 use candor_local::Cluster;
 use candor_records::record::schema::{RecordFields, RecordKind, field};
 use rand::rngs::Xoshiro256PlusPlus as Rng;
@@ -67,6 +68,7 @@ async fn a_revoked_answer_is_served_to_nobody_and_all_its_recipients_are_listed(
             }
         }
         trial.compare_recipients().await;
+        trial.compare_cases().await;
     }
 }
 
@@ -191,12 +193,10 @@ impl Trial {
             .unwrap();
     }
 
-    /// Returns the position of a call that got a cached output under the current key.
+    /// Returns the position of a call under the current key.
     fn choose(&mut self, is_revoked: bool) -> Option<usize> {
         let is_candidate = |(_, call): &(usize, &Call)| {
-            call.is_cached
-                && call.key == self.key
-                && self.revoked.contains(&call.answer) == is_revoked
+            call.key == self.key && self.revoked.contains(&call.answer) == is_revoked
         };
         let candidates = self.calls.iter().enumerate().filter(is_candidate);
         candidates
@@ -204,11 +204,17 @@ impl Trial {
             .map(|(position, _)| position)
     }
 
-    async fn output_of(&self, call: &Call) -> (Fingerprint, [u8; 32]) {
+    async fn entry_of(&self, call: &Call) -> Seq {
         self.client.await_committed().await.unwrap();
         let case = Subject::Decision(call.case.clone());
-        let (_, fingerprint, hash) = self.client.cached_outputs(&case).await.unwrap()[0];
-        (fingerprint, hash)
+        self.client.answered_call(&case).await.unwrap()
+    }
+
+    async fn output_of(&self, call: &Call) -> (Fingerprint, [u8; 32]) {
+        let call = self.client.entry(self.entry_of(call).await).await;
+        let call = call.unwrap().entry;
+        let (fingerprint, hash) = output_of(&self.client, &call).await.unwrap().unwrap();
+        (fingerprint, hash.unwrap())
     }
 
     async fn revoke(&mut self) {
@@ -218,12 +224,12 @@ impl Trial {
         let call = &self.calls[position];
         self.history
             .push(format!("revoke {:?} of {}", call.answer, call.case));
-        let (fingerprint, hash) = self.output_of(call).await;
+        let entry = self.entry_of(call).await;
 
         // One reason for all, as the console gives it.
         let revoked = self
             .client
-            .revoke(fingerprint, hash, "incorrect", ChangeOptions::default());
+            .revoke_call(entry, "incorrect", ChangeOptions::default());
         revoked
             .await
             .unwrap_or_else(|error| panic!("{error}: {:#?}", self.history));
@@ -235,10 +241,10 @@ impl Trial {
             return;
         };
         let call = &self.calls[position];
-        let (fingerprint, hash) = self.output_of(call).await;
+        let entry = self.entry_of(call).await;
         match self
             .client
-            .reinstate(fingerprint, hash, "right", ChangeOptions::default())
+            .reinstate_call(entry, "right", ChangeOptions::default())
             .await
         {
             Err(Error::Refused { .. }) => return,
@@ -255,6 +261,21 @@ impl Trial {
         run(root, "ops keys tenant rotate --config ring.toml");
         self.client = Client::from_config(&root.join("ring.toml")).unwrap();
         self.key += 1;
+    }
+
+    /// A case under an earlier tenant key may not know of a revocation, or of its end.
+    async fn compare_cases(&self) {
+        for call in self.calls.iter().filter(|call| call.key == self.key) {
+            let case = Subject::Decision(call.case.clone());
+            let story = self.client.story(&case, false).await.unwrap();
+            assert_eq!(
+                story.to_string().contains("was revoked"),
+                self.revoked.contains(&call.answer),
+                "{}: {:#?}",
+                call.case,
+                self.history
+            );
+        }
     }
 
     /// Recipients under another tenant key may be missing, if nothing links the two. No stranger is

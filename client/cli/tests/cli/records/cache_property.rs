@@ -45,6 +45,7 @@ struct PlainMap {
     revoked: BTreeMap<(Key, String), (Fingerprint, [u8; 32])>,
     erased: BTreeSet<(Key, String)>,
     retired: BTreeSet<u8>,
+    used: BTreeSet<u8>,
     /// The outputs that were served when the key was rotated.
     rotated: BTreeSet<(Key, String)>,
     /// Earlier outputs of a request that may be barred. Before the upgrade a refresh is a revocation,
@@ -246,6 +247,7 @@ impl Trial {
 
         let map = &mut self.map;
         let named = (key, output.clone());
+        map.used.insert(key.1);
         let is_barred = map.retired.contains(&key.1)
             || map.revoked.contains_key(&named)
             || map.erased.contains(&named);
@@ -432,7 +434,13 @@ impl Trial {
         let from = model(version);
         let to = model(VERSIONS);
         let retired = self.client.retire_model(&from, &to, REASON, committed());
-        retired.await.unwrap();
+        match retired.await {
+            // Nothing has used that version yet.
+            Err(Error::Field(_)) if !self.map.used.contains(&version) => {
+                self.map.retired.remove(&version);
+            }
+            retired => drop(retired.unwrap()),
+        }
         self.map.served.retain(|(_, other), _| *other != version);
     }
 

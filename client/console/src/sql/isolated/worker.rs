@@ -140,7 +140,7 @@ impl Kept {
         let context = session::open(runtime, entries, request.tenant.as_deref(), None).await?;
 
         let query = request.query;
-        session::register_views_for(&context, &query.sql).await?;
+        session::register_views_for(&context, &query.sql, true).await?;
         for (name, rows) in computed {
             let schema = rows.first().map(RecordBatch::schema);
             let table =

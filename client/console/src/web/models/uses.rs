@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use candor_ledger::time::Micros;
 use tokio::task::{block_in_place, consume_budget};
 
 use crate::replica::outline::Span;
@@ -44,6 +45,21 @@ pub(super) async fn count(
             }
         }
         consume_budget().await;
+    }
+
+    let always = Span {
+        first: 0,
+        last: u64::MAX,
+    };
+    for (span, is_counted) in [(always, false), (period, true)] {
+        for total in view.tables.cache_totals(span, Micros::MAX.0).await? {
+            if let Some(version) = selected_version(&total, &view.filter) {
+                let counts = uses.entry(version).or_default();
+                if is_counted {
+                    counts.calls += u64::from(total.calls);
+                }
+            }
+        }
     }
 
     // Calls that all failed before a version answered are no version of their own.

@@ -60,7 +60,7 @@ impl Figures {
 
     /// Computes the figures of one range, without those of the period before.
     async fn within(view: &View, range: &Range) -> anyhow::Result<Self> {
-        let span = extent(&view.snapshot, range);
+        let span = extent(&view.snapshot, range)?;
         let mut figures = Self {
             buckets: Buckets::covering(
                 Micros(span.first),
@@ -81,6 +81,14 @@ impl Figures {
         for part in view.snapshot.parts() {
             block_in_place(|| figures.add_stored(part))?;
             consume_budget().await;
+        }
+
+        for total in view
+            .tables
+            .cache_totals(span, figures.buckets.grain())
+            .await?
+        {
+            figures.add_total(&total);
         }
 
         for (period, latencies) in std::mem::take(&mut figures.latencies) {
@@ -225,17 +233,19 @@ fn add_to(values: &mut Values, buckets: &Buckets, period: usize, value: f64) {
 }
 
 /// Returns the bounds of the range. An open one ends with the records.
-fn extent(snapshot: &Snapshot, range: &Range) -> Span {
+fn extent(snapshot: &Snapshot, range: &Range) -> anyhow::Result<Span> {
     let present = Span::at(now().max(snapshot.checkpoint.sealed()).0);
     let spans = snapshot.parts().filter_map(|part| part.outline.activity);
     let fallback = if range.since.is_some() {
         present
     } else {
-        spans.reduce(Span::union).unwrap_or(present)
+        let first_write = block_in_place(|| totals::first_sdk_write(snapshot))?;
+        let of_cache = first_write.map(|time| present.union(Span::at(time)));
+        spans.chain(of_cache).reduce(Span::union).unwrap_or(present)
     };
 
-    Span {
+    Ok(Span {
         first: range.since.map_or(fallback.first, |since| since.0),
         last: range.until.map_or(fallback.last, |until| until.0),
-    }
+    })
 }

@@ -385,6 +385,7 @@ pub(super) async fn revoke(
             revoked => revoked?,
         };
 
+        let unknown_words = revoked.warning();
         let entry = revoked.requested.recorded.entry;
         let others = match revoked.related.len() {
             0 => String::new(),
@@ -397,6 +398,9 @@ pub(super) async fn revoke(
             Frame::current().person(&entry.actor)
         );
         Ok(match revoked.failure {
+            None if let Some(warning) = unknown_words => {
+                Outcome::new(Status::Attention, format!("{text} Note that {warning}."))
+            }
             None => Outcome::new(Status::Ok, text),
             Some(error) => Outcome::new(
                 Status::Attention,

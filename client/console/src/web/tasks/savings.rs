@@ -26,25 +26,15 @@ use crate::web::{Console, Shared};
 /// The number of models that have a row. The totals cover all.
 const LISTED_MAX: usize = 200;
 
-/// Counts tokens as the saved query `savings` does.
 const USAGE_SQL: &str = "
     SELECT model, COUNT(*) AS calls, COUNT(CASE WHEN is_hit THEN 1 END) AS hits,
-      COUNT(CASE WHEN is_hit AND COALESCE(tokens_saved_input, tokens_saved, tokens_input, tokens_output) IS NULL THEN 1 END) AS uncounted,
-      SUM(CASE WHEN NOT is_hit THEN CAST(tokens_input AS DOUBLE) END) AS bought_in,
-      SUM(CASE WHEN NOT is_hit THEN CAST(tokens_output AS DOUBLE) END) AS bought_out,
-      SUM(CASE WHEN is_hit THEN CAST(COALESCE(tokens_saved_input, tokens_input) AS DOUBLE) END) AS saved_in,
-      SUM(CASE WHEN is_hit THEN CAST(COALESCE(tokens_saved, tokens_output) AS DOUBLE) END) AS saved_out,
+      COUNT(CASE WHEN is_hit AND COALESCE(tokens_saved_input, tokens_saved) IS NULL THEN 1 END) AS uncounted,
+      SUM(CAST(tokens_input AS DOUBLE)) AS bought_in, SUM(CAST(tokens_output AS DOUBLE)) AS bought_out,
+      SUM(CAST(tokens_saved_input AS DOUBLE)) AS saved_in, SUM(CAST(tokens_saved AS DOUBLE)) AS saved_out,
       SUM(cost) AS cost, SUM(cost_saved) AS cost_saved, COUNT(*) - COUNT(COALESCE(cost, cost_saved)) AS without_cost
-    FROM (SELECT *, COALESCE(served_from IN ('exact', 'semantic'), FALSE) AS is_hit FROM calls) AS marked
-    WHERE NOT is_left_out(environment)
-      AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
+    FROM all_calls WHERE NOT is_left_out(environment)
+      AND occurred BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
     GROUP BY model ORDER BY model";
-
-const SDK_SQL: &str = "
-    SELECT model, is_hit, COUNT(*) AS uses, COUNT(*) - COUNT(COALESCE(tokens_input, tokens_output)) AS uncounted,
-      SUM(CAST(tokens_input AS DOUBLE)) AS input, SUM(CAST(tokens_output AS DOUBLE)) AS output
-    FROM sdk_cache WHERE time BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
-    GROUP BY model, is_hit ORDER BY model";
 
 #[derive(Template)]
 #[template(path = "tasks/savings.html")]
@@ -61,7 +51,6 @@ pub(super) struct Savings {
     guard: HiddenFields,
 }
 
-#[derive(Default)]
 struct ModelUsage {
     model: Option<String>,
     calls: u64,
@@ -162,45 +151,6 @@ impl Savings {
     }
 }
 
-/// Adds what programs did through an SDK, which has no record of a call.
-async fn add_sdk_usage(
-    rows: &mut Vec<ModelUsage>,
-    view: &View,
-    range: &Range,
-    prices: &Prices,
-) -> anyhow::Result<()> {
-    let mut parts = view.snapshot.parts();
-    if !parts.any(|part| part.outline.may_have("op", |op| op == "cache.write")) {
-        return Ok(());
-    }
-
-    let add = |[model, is_hit, uses, without_tokens, input, output]: [Option<&str>; 6]| {
-        if !view.filter.matches(model, None) {
-            return Ok(());
-        }
-        let known = rows.iter().position(|row| row.model.as_deref() == model);
-        let mut row = match known {
-            Some(position) => rows.remove(position),
-            None => ModelUsage {
-                model: model.map(str::to_owned),
-                price: model.and_then(|model| prices.model.get(model).copied()),
-                ..ModelUsage::default()
-            },
-        };
-
-        let uses = count(uses)?;
-        let tokens = [parse_tokens(input)?, parse_tokens(output)?];
-        if is_hit == Some("true") {
-            row.add_hits(uses, count(without_tokens)?, tokens);
-        } else {
-            row.allow_for_writes(uses, tokens);
-        }
-        rows.push(row);
-        Ok(())
-    };
-    view.tables.each_row(SDK_SQL, range.bounds()?, add).await
-}
-
 fn parse_tokens(sum: Option<&str>) -> anyhow::Result<f64> {
     Ok(sum.unwrap_or("0").parse()?)
 }
@@ -237,7 +187,6 @@ async fn usage_by_model(
         .each_row(USAGE_SQL, range.bounds()?, add)
         .await?;
 
-    add_sdk_usage(&mut rows, view, range, prices).await?;
     rows.sort_by_key(|row| Reverse((row.hits, row.calls)));
     Ok(rows)
 }
@@ -273,26 +222,6 @@ pub(super) async fn save(
 }
 
 impl ModelUsage {
-    fn add_hits(&mut self, hits: u64, without_tokens: u64, [input, output]: [f64; 2]) {
-        self.calls += hits;
-        self.hits += hits;
-        let [avoided_in, avoided_out] = self.avoided;
-        self.avoided = [avoided_in + input, avoided_out + output];
-        // Without a price, only a record could state what a hit saved.
-        self.uncounted += if self.price.is_some() {
-            without_tokens
-        } else {
-            hits
-        };
-    }
-
-    /// Each write stands for a call, which may also be recorded. So the two are not added.
-    fn allow_for_writes(&mut self, writes: u64, [input, output]: [f64; 2]) {
-        self.calls = self.calls.max(self.hits + writes);
-        let [bought_in, bought_out] = self.bought;
-        self.bought = [bought_in.max(input), bought_out.max(output)];
-    }
-
     fn name(&self) -> String {
         display_name(self.model.as_deref().unwrap_or("(no model named)"))
     }

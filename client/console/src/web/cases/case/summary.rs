@@ -4,7 +4,7 @@ use std::borrow::Borrow;
 use std::collections::BTreeSet;
 
 use askama::Template;
-use candor_client::Story;
+use candor_client::{RevokedAnswer, Story};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::case::Case;
@@ -28,6 +28,8 @@ pub(super) struct CaseSummary {
     sentences: Vec<String>,
     /// The number of imported records that were withdrawn, and that the sentences leave out.
     retracted: usize,
+    /// A sentence on each answer that stands revoked.
+    revoked: Vec<String>,
     /// The names of the model versions, each with the URL of its page.
     models: BTreeSet<(String, String)>,
     /// `None` if the case has nothing to judge.
@@ -72,6 +74,7 @@ impl CaseSummary {
             headline: headline(&case, calls.len()),
             sentences,
             retracted: case.retracted().len(),
+            revoked: story.revoked.iter().map(RevokedAnswer::describe).collect(),
             models: case.models().into_iter().map(model_link).collect(),
             verdict: CaseVerdict::from_judgement(judgement),
         }
