@@ -299,6 +299,7 @@ fn a_period_has_its_cases_and_its_strays_from_every_segment() {
         };
         let events = PeriodEvents {
             has_case_file: false,
+            cache_uses: Vec::new(),
             client: &ledger.client,
             snapshot: &snapshot,
             judge: &Judge::load(&snapshot, ledger.folder()).unwrap(),
