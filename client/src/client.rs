@@ -445,6 +445,7 @@ impl ClientBuilder {
             key_ring: self.tenant_key.clone().map(KeyRing::from),
             tenant_key: self.tenant_key,
             register: RegisterCache::default(),
+            held_persons: std::sync::Mutex::default(),
             outage: Outage::default(),
             max_age: self.max_age.unwrap_or(MAX_AGE),
             timeout: self.timeout.unwrap_or(TIMEOUT),

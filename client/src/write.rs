@@ -18,6 +18,7 @@ pub(crate) mod barrier;
 pub(crate) mod erased;
 pub(crate) mod keys;
 pub(crate) mod known;
+mod mentions;
 pub(crate) mod mistakes;
 pub(crate) mod order;
 mod orphans;

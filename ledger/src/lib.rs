@@ -45,6 +45,7 @@ pub mod index;
 #[doc(hidden)]
 pub mod internal;
 mod issued;
+mod mentions;
 mod owned;
 mod recovery;
 pub mod replay;

@@ -1,6 +1,6 @@
 //! Further names under which nodes list an entry in [`Index::Trace`](crate::rules::Index::Trace):
-//! its time, its other IDs, its cached result, request or model, what it revokes, and the records that
-//! it says were read. Unlike those of [`names`](crate::rules::names), they are in no auditor's state.
+//! its time, its other IDs, its cached result, request or model, what it revokes, whom it mentions, and the
+//! records that it says were read. Unlike those of [`names`](crate::rules::names), they are in no auditor's state.
 //! Unstable.
 
 use std::borrow::Cow;
@@ -15,7 +15,7 @@ use candor_verify::internal::name_problem;
 use candor_verify::time::Micros;
 
 use crate::rules::{ID_FIELDS, model_of};
-use crate::{batch_read, revocation};
+use crate::{batch_read, mentions, revocation};
 
 /// A permanent field whose name ends so holds an ID, also if it is a custom one.
 const ID_SUFFIX: &str = "_id";
@@ -71,6 +71,11 @@ pub fn of(entry: &Entry) -> Vec<String> {
             .iter()
             .filter_map(|field| add.record.get(field)?.as_str());
         names.extend(results.map(reference));
+
+        names.extend(mentions::tokens(&add.record).map(mentions_of));
+        if mentions::is_unlisted(add) {
+            names.push(unlisted_mentions());
+        }
     }
 
     if let Body::Write(write) = &entry.body {
@@ -136,6 +141,16 @@ pub fn revocations() -> String {
 /// Returns the name of those [`revocations`] that are about one result.
 pub fn revocations_of(result: Fingerprint) -> String {
     reference(&format!("revocations of {result}"))
+}
+
+/// Returns the name of the records that list this token among their mentions.
+pub fn mentions_of(token: &str) -> String {
+    reference(&format!("mentions of {token}"))
+}
+
+/// Returns the name of the records of which only the contents tell whom they mention.
+pub fn unlisted_mentions() -> String {
+    reference("unlisted mentions")
 }
 
 /// Returns the name of the reads that may list a record.

@@ -95,6 +95,7 @@ impl Retention<'_> {
         let until = until.map(Micros::parse_typed_end).transpose()?;
         let (snapshot, tables) = crate::current_tables(self.replica).await?;
         let rules = self.checked_rules(&tables).await?;
+        let rules = rules.with_holds(&self.replica.client).await?;
 
         let due = rules
             .due(&tables, until.unwrap_or_else(candor_runtime::now), None)

@@ -631,13 +631,14 @@ class Neighbours(WithModel):
         customer.ask_for_access(None)
 
         client.set_hold(request, approver="legal")
-        self.assertEqual(client.erase_decision(chat, **ORDER).status, "incomplete")
+        self.assertRaises(candor.IncompleteErasure, client.erase_decision, chat, **ORDER)
         with self.assertRaisesRegex(candor.CandorError, "also the ID of one call"):
             client.erase_decision(request, **ORDER)
 
         client.lift_hold(request, approver="legal")
         client.set_hold(chat, approver="legal")
-        self.assertEqual(client.erase_decision(f"only:{request}", **ORDER).status, "incomplete")
+        with self.assertRaises(candor.IncompleteErasure):
+            client.erase_decision(f"only:{request}", **ORDER)
         client.lift_hold(chat, approver="legal")
         self.assertEqual(client.erase_person(customer.person, **ORDER).status, "complete")
         self.assertEqual(WORD.findall(customer.verb_transcript()), [])

@@ -14,9 +14,10 @@ use candor_ledger::digest::sha3_256_parts;
 use candor_ledger::escape::escaped;
 use candor_ledger::internal::without_bom;
 use candor_ledger::time::Micros;
+use candor_records::record::privacy::{PrivacyPolicy, Storage};
 use candor_storage::file::{AtomicWrite, create_private_directory, sync_parent};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::disk::has_room;
 use crate::file::byte_count;
@@ -25,6 +26,9 @@ use crate::record::PendingRecord;
 const DIRECTORY: &str = "dead-letters";
 const RETRY_DIRECTORY: &str = "retry";
 const ID_BYTES: usize = 8;
+
+/// The reason of a dead letter after an erasure.
+const ERASED: &str = "rejected by the ledger, and its contents have been erased since";
 
 /// The longest reason that is stored. An error may quote the value that it is about.
 const REASON_CHARS_MAX: usize = 500;
@@ -122,15 +126,28 @@ impl DeadLetter {
         Micros::parse(&self.received).unwrap_or(Micros(0))
     }
 
-    /// Applies an erasure of the contents with these roles. With no roles, nothing remains.
-    pub(crate) fn without(mut self, roles: &[String]) -> Option<Self> {
-        if roles.is_empty() {
-            return None;
+    /// Applies an erasure of the contents with these roles. With no roles, only the fields remain that
+    /// the ledger would keep in clear.
+    pub(crate) fn without(mut self, roles: &[String]) -> Self {
+        self.contents
+            .retain(|content| !roles.is_empty() && !roles.contains(&content.role));
+        if !roles.is_empty() {
+            return self;
         }
 
-        self.contents
-            .retain(|content| !roles.contains(&content.role));
-        Some(self)
+        let mut fields: Map<_, _> = serde_json::from_str(&self.fields_text()).unwrap_or_default();
+        candor_records::apply_aliases(&self.kind, &mut fields);
+        let policy = PrivacyPolicy::default();
+        fields.retain(|name, value| policy.storage(&self.kind, name, value) == Storage::Permanent);
+        self.fields = fields.into();
+        // A reason may quote the value that it is about.
+        ERASED.clone_into(&mut self.reason);
+        self
+    }
+
+    /// Whether an erasure has left nothing but permanent fields.
+    pub(crate) fn is_erased(&self) -> bool {
+        self.reason == ERASED && self.contents.is_empty()
     }
 
     /// Returns a name that is the same whenever this record is rejected.

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use candor_client::WaitingRecord;
 use candor_client::internal::ErasureGuardExt as _;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::dead_letter::{DeadLetter, DeadLetters};
 use crate::disk::has_room;
 use crate::file::byte_count;
-use crate::journal::{DAMAGED_FILE, Journal, preserve_damaged_lines};
+use crate::journal::{Journal, preserve_damaged_lines};
 use crate::journaled::{Origin, PendingBatch};
 use crate::record::StandIn;
 use crate::sender::Sender;
@@ -28,6 +28,10 @@ const MAX_FILES: usize = 10_000;
 
 /// The number of dead letters that are retried before the journal has its turn again.
 const RETRIES_AT_ONCE: usize = 16;
+
+/// The dead letters whose cases are checked for retention at once, and the least pause after that.
+const CHECKS_AT_ONCE: usize = 16;
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The pauses between attempts at a held segment, while the disk seems to have room for it.
 const HELD_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
@@ -71,6 +75,10 @@ struct FileSummary {
     record: Option<(WaitingRecord, Micros)>,
     /// The roles that were already erased from it.
     erased: Vec<String>,
+    /// Whether it has lost all contents.
+    is_erased: bool,
+    /// When to ask next whether retention has reached its case.
+    next_check: Instant,
 }
 
 impl FileSummary {
@@ -87,17 +95,22 @@ impl FileSummary {
             bytes,
             record,
             erased: Vec::new(),
+            is_erased: letter.is_some_and(DeadLetter::is_erased),
+            next_check: Instant::now(),
         }
     }
 
-    /// Removes the contents with these roles from the file, or the file if there are none.
+    /// Removes the contents with these roles from the file, or all if there are none.
     fn erase(&mut self, files: &DeadLetters, id: &str, roles: Vec<String>) -> io::Result<()> {
-        if roles.is_empty() {
-            files.remove(id)?;
-            tracing::info!(%id, "deleted a dead letter whose decision or person was erased");
-        } else if let Some(rest) = files.read(id)?.without(&roles) {
-            self.bytes = files.write(id, &rest)?;
+        let rest = files.read(id)?.without(&roles);
+        match files.write(id, &rest) {
+            // The erasure must not wait for room on the disk.
+            Err(_) if roles.is_empty() => files.remove(id)?,
+            written => self.bytes = written?,
         }
+
+        tracing::info!(%id, "erased contents of a dead letter");
+        self.is_erased = roles.is_empty();
         self.erased = roles;
         Ok(())
     }
@@ -148,7 +161,7 @@ impl DeadLetterManager {
         let mut result = self.scan();
         if let Some(sender) = sender {
             result = result.and(self.apply_erasures(sender).await);
-            result = result.and(self.delete_damaged(sender).await);
+            result = result.and(sender.delete_damaged(&self.journal.folder).await);
             result = result.and(self.retry_queued(sender).await);
             result = result.and(self.store_held(sender).await);
         }
@@ -221,6 +234,7 @@ impl DeadLetterManager {
         let records = self
             .summaries
             .values()
+            .filter(|summary| !summary.is_erased)
             .filter_map(|summary| summary.record.as_ref());
         let Some(oldest) = records.map(|(_, since)| *since).min() else {
             return Ok(());
@@ -230,15 +244,27 @@ impl DeadLetterManager {
         guard.refresh(oldest).await.map_err(io::Error::other)?;
 
         let mut result = Ok(());
+        let mut checks = 0;
+        // Each check is a search, so the more letters there are, the longer each one waits.
+        let rounds = u32::try_from(self.summaries.len() / CHECKS_AT_ONCE).unwrap_or(u32::MAX);
+        let next_check = Instant::now() + CHECK_INTERVAL.saturating_mul(rounds.saturating_add(1));
         for (id, summary) in &mut self.summaries {
-            let Some((record, _)) = &summary.record else {
+            let (Some((record, _)), false) = (&summary.record, summary.is_erased) else {
                 continue;
             };
-            let roles = guard.erased_roles(record).await.map_err(io::Error::other)?;
+
+            let mut roles = guard.erased_roles(record).await.map_err(io::Error::other)?;
+            if checks < CHECKS_AT_ONCE && summary.next_check <= Instant::now() {
+                checks += 1;
+                summary.next_check = next_check;
+                let is_due = guard.is_past_retention(record).await;
+                if is_due.map_err(io::Error::other)? {
+                    roles = Some(Vec::new());
+                }
+            }
             let Some(roles) = roles else {
                 continue;
             };
-            // No roles means the whole record, which is never done while its file exists.
             if !roles.is_empty() && roles == summary.erased {
                 continue;
             }
@@ -247,36 +273,6 @@ impl DeadLetterManager {
             result = result.and(summary.erase(&self.files, id, roles));
         }
         result.and(self.scan())
-    }
-
-    /// Deletes the damaged lines that an erasure may cover. Nobody can tell whose they are.
-    async fn delete_damaged(&self, sender: &mut Sender) -> io::Result<()> {
-        for entry in std::fs::read_dir(&self.journal.folder)? {
-            let entry = entry?;
-            if !entry
-                .file_name()
-                .to_string_lossy()
-                .starts_with(DAMAGED_FILE)
-            {
-                continue;
-            }
-
-            let saved = entry.metadata()?.modified()?.duration_since(UNIX_EPOCH);
-            let saved = Micros(
-                saved
-                    .unwrap_or_default()
-                    .as_micros()
-                    .try_into()
-                    .unwrap_or(0),
-            );
-            let guard = &mut sender.writer.erasures;
-            guard.refresh(saved).await.map_err(io::Error::other)?;
-            if guard.has_request_since(saved) {
-                std::fs::remove_file(entry.path())?;
-                tracing::info!(file = %entry.path().display(), "deleted damaged lines, which an erasure may cover");
-            }
-        }
-        Ok(())
     }
 
     /// Sends held segments again to store their dead letters, until one fails.

@@ -5,7 +5,10 @@
 //! stay pending, because the cause then is not the record.
 
 use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
 use std::sync::{Arc, Mutex};
+use std::time::UNIX_EPOCH;
 
 use candor_client::internal::{
     Attempt, ClientExt as _, ErasureGuardExt as _, Outgoing, ParsedRecord, Queued, Stored, Writer,
@@ -139,6 +142,26 @@ impl Sender {
         if let Err(error) = self.writer.erasures.settle_covered().await {
             log_unsettled(&error);
         }
+    }
+
+    /// Deletes the damaged lines in a folder after any erasure, since nobody can tell whose they are.
+    pub(crate) async fn delete_damaged(&mut self, folder: &Path) -> io::Result<()> {
+        for entry in std::fs::read_dir(folder)? {
+            let entry = entry?;
+            if !entry.file_name().to_string_lossy().contains(".damaged") {
+                continue;
+            }
+
+            let saved = entry.metadata()?.modified()?.duration_since(UNIX_EPOCH);
+            let saved = saved.unwrap_or_default().as_micros();
+            let saved = Micros(saved.try_into().unwrap_or(0));
+            let is_due = self.writer.erasures.has_erased_since(saved).await;
+            if is_due.map_err(io::Error::other)? {
+                std::fs::remove_file(entry.path())?;
+                tracing::info!(file = %entry.path().display(), "deleted damaged lines, which an erasure may cover");
+            }
+        }
+        Ok(())
     }
 
     /// Sends the batches. `is_in_sync` means that none of them was sent before.
@@ -418,10 +441,19 @@ impl<'a> OutgoingRecord<'a> {
         let describe =
             |content: &NewContent| format!("`{}` ({} bytes)", content.role, content.value.len());
         let list: Vec<_> = self.omitted_contents.iter().map(describe).collect();
+        let list = list.join(", ");
         self.reason = Some(format!(
-            "too large for the ledger, which has the record without it: {}",
-            list.join(", ")
+            "too large for the ledger, which has the record without it: {list}"
         ));
+
+        // The dead letter keeps its contents as long as the record does, so that needs one.
+        if record.contents.is_empty() && rejected == self.oversized {
+            record.contents.push(NewContent {
+                role: "omitted".to_owned(),
+                media_type: "text/plain; charset=utf-8".to_owned(),
+                value: list.into(),
+            });
+        }
     }
 
     /// Selects a smaller form after a rejection. Returns `false` if there is none.
@@ -468,7 +500,7 @@ impl<'a> OutgoingRecord<'a> {
         };
 
         match &self.erased {
-            Some(roles) => Some((number, letter.without(roles)?)),
+            Some(roles) => Some((number, letter.without(roles))),
             None => Some((number, letter)),
         }
     }

@@ -281,10 +281,12 @@ class Warnings(ClusterTest):
         with warnings.catch_warnings():
             warnings.simplefilter("error")
             client.set_hold(case, approver="legal", reason="lawsuit")
-        self.assertTrue(client.erase_person(case, **ERASURE).is_blocked)
+        with self.assertRaises(candor.IncompleteErasure) as raised:
+            client.erase_person(case, **ERASURE)
+        self.assertTrue(raised.exception.erasure.is_blocked)
         client.erase_person(f"other-{case}", reason="unrelated", approver="dpo")
-        blocked = client.erase_decision(case, reason="mistake", approver="dpo", roles=["prompt"])
-        self.assertTrue(blocked.is_blocked)
+        with self.assertRaisesRegex(candor.IncompleteErasure, "legal hold"):
+            client.erase_decision(case, reason="mistake", approver="dpo", roles=["prompt"])
 
         async def lift() -> candor.HoldChange:
             async with candor.AsyncClient() as other:

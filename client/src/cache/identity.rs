@@ -50,7 +50,7 @@ impl<'t> StoredOutput<'t> {
             words: None,
         };
         if output.answer.is_none() {
-            let calls = client.calls_of_output(trail, hash).await?;
+            let calls = client.calls_of_outputs(trail, &[hash].into()).await?;
             output.answer = calls.iter().filter_map(Record::of).find_map(answer_of_call);
         }
         if output.answer.is_none() {
@@ -83,7 +83,8 @@ impl<'t> StoredOutput<'t> {
             self.words = unless_unreadable(self.read_value(client).await)?;
         }
         if self.words.is_none() {
-            let calls = client.calls_of_output(self.trail, self.write.output_hash);
+            let outputs = [self.write.output_hash].into();
+            let calls = client.calls_of_outputs(self.trail, &outputs);
             self.words = unless_unreadable(read_copy(client, &calls.await?).await)?;
         }
         Ok(self.words)

@@ -331,10 +331,10 @@ impl Client {
     }
 
     /// Returns the records of the calls that got one output of a result.
-    pub(crate) async fn calls_of_output(
+    pub(crate) async fn calls_of_outputs(
         &self,
         trail: &AuditTrail,
-        output: [u8; 32],
+        outputs: &BTreeSet<[u8; 32]>,
     ) -> Result<Vec<Entry>, Error> {
         let Some(fingerprint) = trail.fingerprint() else {
             return Ok(Vec::new());
@@ -342,7 +342,10 @@ impl Client {
 
         let calls = self.calls_naming(fingerprint, Some(trail)).await?;
         let mut found = join(fingerprint, Some(trail), &calls);
-        found.retain(|(delivery, _)| delivery.output_hash == Some(output));
+        found.retain(|(delivery, _)| {
+            let output = delivery.output_hash;
+            output.is_some_and(|output| outputs.contains(&output))
+        });
         let records = found.into_iter().filter_map(|(_, call)| call);
         Ok(records.map(|call| call.entry.clone()).collect())
     }

@@ -6,6 +6,7 @@ use candor_ledger::entry::Entry;
 use candor_ledger::entry::tenant::{self, COMMITMENT_FIELD, KEY_FIELD, PERSONS_FIELD};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::mentions;
 use candor_records::judge::timeline::seconds;
 use candor_records::packing::Dependencies;
 use candor_records::record::privacy::{Storage, intake_policy};
@@ -24,11 +25,6 @@ pub(super) fn listed(case: &Listed) -> Option<String> {
         (Link::StrangersNamesake, _) => {
             "a chat that has this ID as its session's, and may be somebody else's: to erase it too, \
              erase it by this name"
-                .to_owned()
-        }
-        (Link::ChatsCopy, _) => {
-            "a gateway's call in it got this output, and has it as its answer: to erase that too, erase \
-             the case by this name"
                 .to_owned()
         }
         (Link::JoinedEarlier, _) => {
@@ -118,7 +114,9 @@ pub(super) fn permanent_fields(records: &[Record<'_>]) -> String {
     let mut sensitive = BTreeSet::new();
     for record in records {
         for (name, value) in candor_records::value::json::from_canonical(&record.body.record) {
-            if [COMMITMENT_FIELD, KEY_FIELD, PERSONS_FIELD].contains(&name.as_str()) {
+            if [COMMITMENT_FIELD, KEY_FIELD, PERSONS_FIELD, mentions::FIELD]
+                .contains(&name.as_str())
+            {
                 continue;
             }
 

@@ -1,6 +1,7 @@
 //! Erases the values of a scope, and notes what remains.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
@@ -8,9 +9,9 @@ use candor_ledger::ids::Seq;
 use candor_ledger::internal::is_export;
 use candor_proto::ErrorCode;
 use candor_records::record::{names, retraction};
-use candor_records::transcript::role;
 
 use super::describe;
+use super::others::JointRecords;
 use super::outcome::{ErasedValue, Erasure, Remaining, RemainingReason};
 use super::request::{ErasureRequest, decision_target, with_streamed_forms};
 use super::shared::SharedOutputs;
@@ -24,7 +25,6 @@ use crate::response::trail::AuditTrail;
 use crate::scope::candidate::CandidateReview;
 use crate::scope::policy::Link;
 use crate::scope::{Member, Scope, inventory_of, records_of};
-use crate::verify::tagged;
 
 pub(super) struct Eraser<'e> {
     client: &'e Client,
@@ -45,6 +45,9 @@ pub(super) struct Eraser<'e> {
     pub(super) shared: SharedOutputs,
     /// See [`ErasurePreview::losing_answers`](super::outcome::ErasurePreview::losing_answers).
     pub(super) losing_answers: Vec<Subject>,
+    pub(super) joint: JointRecords,
+    /// The lifecycle of the result whose output was looked at last.
+    last_result: Option<Arc<AuditTrail>>,
     pub(super) result: Erasure,
 }
 
@@ -79,6 +82,8 @@ impl<'e> Eraser<'e> {
             dry_run: None,
             shared: SharedOutputs::default(),
             losing_answers: Vec::new(),
+            joint: JointRecords::default(),
+            last_result: None,
             result: Erasure::default(),
         }
     }
@@ -92,21 +97,14 @@ impl<'e> Eraser<'e> {
         members.retain(|member| matters(member));
         self.record_requests(&members).await?;
         for member in &members {
-            self.result.is_found |= member.is_target && !member.trail.entries.is_empty();
+            let is_included = matches!(member.link, Link::Mention | Link::OtherSpelling);
+            self.result.is_found |=
+                is_included || (member.is_target && !member.trail.entries.is_empty());
             self.note_hold(member);
         }
 
         for member in members.into_iter().filter(|member| member.hold.is_none()) {
-            if member.link == Link::AnswerCopy {
-                let answer = [role::ANSWER.to_owned()];
-                self.erase_contents(member, &scope.spared, &answer).await?;
-                continue;
-            }
-
             self.erase_contents(member, &scope.spared, roles).await?;
-            if let (Some((_, newest)), []) = (member.trail.newest_write(), &**roles) {
-                self.note_earlier_outputs(&member.trail, newest.output_hash);
-            }
             let is_aimed = matches!(member.trail.subject, Subject::Fingerprint(_));
             for output in &member.outputs {
                 self.erase_cached_output(output, is_aimed).await?;
@@ -257,6 +255,12 @@ impl<'e> Eraser<'e> {
                 if !roles.is_empty() && !roles.contains(role) {
                     continue;
                 }
+                if let Some(only) = &member.only {
+                    let seen = self.seen_contents.get(&trail.subject);
+                    if !only.contains(&digest) || seen.is_some_and(|seen| seen.contains(&digest)) {
+                        continue;
+                    }
+                }
 
                 let description = format!("{} of entry {}", escaped(role), record.entry.seq);
                 if pieces.contains(&digest) {
@@ -267,6 +271,7 @@ impl<'e> Eraser<'e> {
                     self.add_remaining(&trail.subject, RemainingReason::SharedPiece, description);
                 } else {
                     self.enqueue(&trail.subject, digest, self.reason, description);
+                    self.joint.note(member, record);
                     erased.push(digest);
                 }
             }
@@ -301,7 +306,11 @@ impl<'e> Eraser<'e> {
             return Ok(());
         }
 
-        let trail = self.client.auditlog(&entry.subject.to_string()).await?;
+        let trail = match self.last_result.take() {
+            Some(last) if last.subject == entry.subject => last,
+            _ => Arc::new(self.client.auditlog(&entry.subject.to_string()).await?),
+        };
+        self.last_result = Some(Arc::clone(&trail));
         self.note_exports(&trail, digest);
         if inventory_of(&trail).is_erased(&digest) {
             return Ok(());
@@ -345,23 +354,6 @@ impl<'e> Eraser<'e> {
             {
                 let description = describe::export(entry);
                 self.add_remaining(&trail.subject, RemainingReason::Exported, description);
-            }
-        }
-    }
-
-    /// Names the other outputs of a fingerprint that still exist, and can still be exported.
-    fn note_earlier_outputs(&mut self, trail: &AuditTrail, newest: [u8; 32]) {
-        let inventory = inventory_of(trail);
-        let mut seen = BTreeSet::from([newest]);
-        for (event, write) in trail.writes() {
-            let digest = write.output_hash;
-            if seen.insert(digest) && !inventory.is_erased(&digest) {
-                let description = format!(
-                    "entry {} has an earlier output: erase its case or person, or its digest {}",
-                    event.entry.seq,
-                    tagged(&digest)
-                );
-                self.add_remaining(&trail.subject, RemainingReason::EarlierOutput, description);
             }
         }
     }

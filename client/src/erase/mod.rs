@@ -13,6 +13,7 @@ use candor_records::record::schema::field;
 use candor_records::record::{names, privacy};
 
 use self::eraser::Eraser;
+use self::others::JointRecords;
 use self::outcome::{Erasure, ErasurePreview};
 use self::request::{ErasureRequest, decision_target, decision_targets, keyed_decision_targets};
 use crate::client::Client;
@@ -32,6 +33,7 @@ use crate::scope::{Scope, records_of};
 mod describe;
 mod eraser;
 mod minimums;
+mod others;
 pub(crate) mod outcome;
 pub(crate) mod reach;
 pub(crate) mod request;
@@ -51,8 +53,8 @@ pub enum ErasureTarget<'t> {
     /// as [`Erasure::candidates`].
     Person(&'t str),
     /// A decision's or model's contents with these roles. Without roles, all its contents and the
-    /// cached outputs of its calls, or the latest output of a fingerprint with the copies that
-    /// `get_or_compute` has kept of it. A decision ID stands for
+    /// cached outputs of its calls, or the outputs of a fingerprint with their copies in the
+    /// calls that got them. A decision ID stands for
     /// all of its [cases](Client::cases), and for a conversation as far as that has no fork. A
     /// stranger's chat that has a decision's ID as its session's is only named.
     Subject(&'t Subject, &'t [String]),
@@ -257,6 +259,7 @@ impl Client {
             erasable,
             other_results,
             losing_answers,
+            joint_records: eraser.joint.found.into_iter().collect(),
             remaining: eraser.result.remaining,
             not_covered: eraser.result.not_covered,
             candidates: eraser.result.candidates,
@@ -449,7 +452,8 @@ impl Client {
                     .result
                     .not_covered
                     .extend(coverage.gaps.iter().cloned());
-                let start = Start::person(self, Verb::ErasePerson, coverage.names()).await?;
+                let start = Start::person(self, Verb::ErasePerson, &coverage).await?;
+                eraser.joint = JointRecords::of_person(coverage.names());
                 found_person = !start.found_person().is_empty();
                 mentions = undecided::mentions(start.found_person(), &coverage.names());
                 (start, request_targets(coverage))

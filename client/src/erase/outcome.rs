@@ -5,6 +5,7 @@ use std::fmt;
 
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
+use candor_ledger::ids::Seq;
 use candor_records::record::names;
 
 use crate::error::{Error, list_cases};
@@ -65,6 +66,8 @@ pub struct ErasurePreview {
     pub other_results: usize,
     /// The other cases that got one of the cached outputs, and keep no copy of it.
     pub losing_answers: Vec<Subject>,
+    /// The records that would lose contents, and name or mention another person, each with its case.
+    pub joint_records: Vec<(Subject, Seq)>,
     /// What would still exist, and why.
     pub remaining: Vec<Remaining>,
     /// The parts of the ledger in which it could not look for the person.
@@ -121,8 +124,6 @@ pub enum RemainingReason {
     SharedPiece,
     /// Contents were put into a report or an evidence file, which no erasure reaches.
     Exported,
-    /// An erasure by fingerprint takes only the newest output.
-    EarlierOutput,
 }
 
 impl ErasurePreview {
@@ -157,6 +158,7 @@ impl ErasurePreview {
                 list_cases(&ids)
             ));
         }
+        sentences.extend(self.joint_notice());
         sentences.extend(self.minimums.iter().cloned());
         if self.branches > 1 {
             let count = self.branches;
@@ -169,6 +171,21 @@ impl ErasurePreview {
             sentences.push(format!("It would leave {candidates} for a review."));
         }
         sentences.join(" ")
+    }
+
+    /// Says in a sentence which records are somebody else's too, if any are.
+    pub fn joint_notice(&self) -> Option<String> {
+        let place = |(case, seq): &(Subject, Seq)| {
+            format!("entry {seq} of {}", names::display_subject(case))
+        };
+        let places: Vec<_> = self.joint_records.iter().map(place).collect();
+        (!places.is_empty()).then(|| {
+            format!(
+                "Another person is named in {}, and would lose those contents too: {}.",
+                counted(places.len(), "record"),
+                list_cases(&places)
+            )
+        })
     }
 }
 
@@ -330,7 +347,6 @@ impl RemainingReason {
             Self::Unattributed => "unattributed",
             Self::SharedPiece => "shared_piece",
             Self::Exported => "exported",
-            Self::EarlierOutput => "earlier_output",
         }
     }
 }

@@ -45,7 +45,7 @@ impl Client {
     /// Erases an output or a content, identified by its SHA3-256, on all nodes and for every
     /// subject of the tenant that refers to it. Entries and proofs are unchanged. Later turns that
     /// are rebuilt from the content become unreadable too, and the timeline names them. For a fingerprint,
-    /// it also takes the copies that `get_or_compute` has kept of the output, unless they are held.
+    /// it also takes the copies in the calls that got the output, unless they are held.
     ///
     /// # Errors
     /// See [`Error`].

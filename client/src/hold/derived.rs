@@ -17,6 +17,7 @@ use super::standing::{self, CANDIDATE_PREFIX, PART_PREFIX, StandingHolds};
 use super::{HoldChange, held_person};
 use crate::client::Client;
 use crate::error::{Error, list_cases};
+use crate::record::person::Gap;
 use crate::request::options::ChangeOptions;
 use crate::request::record::NewRecord;
 use crate::scope::id::{CaseLink, CaseMember, CaseSet};
@@ -188,20 +189,22 @@ impl Client {
             own.extend(self.pseudonyms_under(&state.register, person));
         }
 
-        let covers_case = |history| {
-            let holds = StandingHolds::after(history);
-            holds.all_stated().any(|hold| {
-                let mut held = names_of(&hold.entry.subject);
-                held.extend(hold.get(field::CONVERSATION).map(str::to_owned));
-                held.extend(held_person::held(hold));
-                holds.lacks(case, hold.entry) && held.iter().any(|name| own.contains(name))
-            })
-        };
-
         let until_now = standing::history(self).await?;
         let mut until_request = until_now.clone();
         until_request.retain(|hold| hold.seq() < request);
-        Ok(covers_case(until_now) || covers_case(until_request))
+
+        for holds in [until_now, until_request].map(StandingHolds::after) {
+            let stated: Vec<_> = holds.all_stated().collect();
+            for hold in stated {
+                let mut held = names_of(&hold.entry.subject);
+                held.extend(hold.get(field::CONVERSATION).map(str::to_owned));
+                held.extend(held_person::covered(self, hold).await?);
+                if holds.lacks(case, hold.entry) && held.iter().any(|name| own.contains(name)) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// Returns the holds that somebody has set, by the IDs that they were set under.
@@ -251,6 +254,7 @@ pub(super) async fn set(
     let mut parts = BTreeSet::new();
     let mut branches = BTreeSet::new();
     let mut sources = BTreeSet::new();
+    let mut doubtful = BTreeSet::new();
     for member in walk
         .scope
         .cases()
@@ -262,6 +266,8 @@ pub(super) async fn set(
         }
         if member.link == Link::Branch {
             branches.insert(case);
+        } else if matches!(member.link, Link::Mention | Link::OtherSpelling) {
+            doubtful.insert(case);
         } else {
             parts.insert(case);
         }
@@ -269,13 +275,14 @@ pub(super) async fn set(
 
     // The holds come first, so that they stand even if the search of contents fails.
     let mut records = Vec::new();
-    for (cases, prefix) in [(&parts, PART_PREFIX), (&branches, CANDIDATE_PREFIX)] {
+    let candidates = &branches | &doubtful;
+    for (cases, prefix) in [(&parts, PART_PREFIX), (&candidates, CANDIDATE_PREFIX)] {
         for case in cases {
             records.push(derived(case, &hold, prefix)?);
         }
     }
     add(client, records).await?;
-    change.cases = parts.iter().chain(&branches).cloned().collect();
+    change.cases = parts.iter().chain(&candidates).cloned().collect();
 
     let held_too = "the hold is set on these cases too, because they";
     let has_answer =
@@ -286,6 +293,8 @@ pub(super) async fn set(
         &format!("{held_too} may be part of the conversation"),
         &branches,
     );
+    let has_id = format!("{held_too} have the ID in another letter case, or in their contents");
+    warn(change, &has_id, &doubtful);
     for seq in &walk.scope.without_source {
         change.warnings.push(format!(
             "the hold does not cover the cached answer of entry {seq}, which was computed for no \
@@ -293,6 +302,15 @@ pub(super) async fn set(
         ));
     }
 
+    name_the_rest(change, walk, gap).await
+}
+
+/// Warns of what may belong to a hold's start, and is not on hold.
+async fn name_the_rest(
+    change: &mut HoldChange,
+    mut walk: Walk<'_>,
+    gap: Option<Gap>,
+) -> Result<(), Error> {
     let searched = walk.search_quotations(&BTreeSet::new()).await;
     let scope = walk.finish();
     let named = scope.named();

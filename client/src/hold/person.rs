@@ -8,6 +8,7 @@ use candor_ledger::fingerprint::FieldError;
 use candor_ledger::internal::FieldErrorExt as _;
 use candor_macros::compiled_once;
 use candor_records::record::names;
+use candor_records::record::privacy::PERSON_IDS_ROLE;
 use candor_records::record::schema::{HoldAction, RecordFields, RecordKind, field};
 
 use super::held_person::{PREFIX, held};
@@ -16,15 +17,17 @@ use super::{HoldChange, derived};
 use crate::client::Client;
 use crate::erase::ErasureTarget;
 use crate::error::Error;
-use crate::record::person::Gap;
+use crate::record::person::{Coverage, Gap};
 use crate::request::options::ChangeOptions;
 use crate::request::record::NewRecord;
+use crate::scope::links::mentions;
 use crate::scope::policy::Verb;
 use crate::scope::start::Start;
 
 impl Client {
     /// Puts every case under a legal hold that an erasure of the person would take, and those that
-    /// name the person later. It waits until that is sealed.
+    /// name the person later, under any tenant key. It also covers the candidates that have their ID.
+    /// It waits until that is sealed.
     ///
     /// # Errors
     /// [`Error::Field`] if no record names the person, or if the approver or the reason does.
@@ -42,10 +45,9 @@ impl Client {
         Gap::ensure_no_missing_key(&coverage.gaps)?;
 
         // A hold under a wrong name looks like protection, and gives none.
-        let names = coverage.names();
-        let standing = self.standing_hold(&names).await?;
-        let start = Start::person(self, Verb::HoldPerson, names).await?;
-        if start.found_person().is_empty() {
+        let standing = self.standing_hold(&coverage.names()).await?;
+        let start = Start::person(self, Verb::HoldPerson, &coverage).await?;
+        if start.found_person().is_empty() && !self.may_be_named(&coverage).await? {
             let problem = "is named in no record, so nothing was put on hold: check the spelling";
             return Err(FieldError::new("person", problem).into());
         }
@@ -57,7 +59,11 @@ impl Client {
             .with(field::APPROVER, approver)
             .with(field::PERSON, person)
             .with_optional(field::REASON_CODE, reason_code);
-        let record = NewRecord::typed(case, fields)?;
+        let mut record = NewRecord::typed(case, fields)?;
+        if !coverage.spellings.is_empty() {
+            let ids = serde_json::json!([person]).to_string();
+            record = record.with(PERSON_IDS_ROLE, "application/json", ids);
+        }
 
         let mut change = HoldChange::new(self.add_record(record, ChangeOptions::default()).await?);
         let gaps = gaps
@@ -90,6 +96,19 @@ impl Client {
             return Err(FieldError::new("person", problem).into());
         };
         self.lift_hold(&case, approver, reason_code).await
+    }
+
+    /// Whether any record has the person's ID in another spelling, or in its erasable data.
+    async fn may_be_named(&self, coverage: &Coverage) -> Result<bool, Error> {
+        let others = &coverage.of_other_spellings;
+        let names = [&*coverage.pseudonyms, others].concat();
+        Ok(
+            (!others.is_empty() && !self.find_pseudonyms(others).await?.is_empty())
+                || !mentions::listed(self, &names).await?.is_empty()
+                || !mentions::search(self, &coverage.spellings)
+                    .await?
+                    .is_empty(),
+        )
     }
 
     /// Returns the case of the hold on the person with these pseudonyms.

@@ -61,7 +61,8 @@ pub trait DeliveryExt {
 
 #[forward_to(ErasureGuard)]
 pub trait ErasureGuardExt {
-    fn has_request_since(&self, time: Micros) -> bool;
+    async fn has_erased_since(&mut self, time: Micros) -> Result<bool, Error>;
+    async fn is_past_retention(&self, record: &crate::WaitingRecord) -> Result<bool, Error>;
     async fn settle_covered(&mut self) -> Result<(), Error>;
 }
 

@@ -12,6 +12,9 @@ use candor_macros::{compiled_once, forward_to};
 use candor_proto::internal::backup_state::BackupState;
 use candor_records::record::names;
 
+use candor_records::record::schema::field;
+use candor_records::record::view::Record;
+
 pub use self::client_ext::ClientExt;
 pub use self::extensions::*;
 pub use crate::cache::answers::{Answers, recipient_rows};
@@ -37,7 +40,7 @@ use crate::error::Error;
 pub use crate::error::list_cases;
 pub use crate::export::ExportedContents;
 pub use crate::hold::blocked::{BlockedErasure, blocked_erasures};
-pub use crate::hold::held_person::PREFIX as PERSON_HOLD_PREFIX;
+pub use crate::hold::held_person::{PREFIX as PERSON_HOLD_PREFIX, holds_without_id};
 pub use crate::hold::standing::origin as origin_of_hold;
 pub use crate::index::{IndexProofs, wire as index_wire};
 pub use crate::local::directory::{DirectoryLock, LedgerDirectory, LockFile};
@@ -114,12 +117,24 @@ pub fn cases_to_follow(set: &CaseSet, verb: Verb) -> Vec<Subject> {
 ///
 /// # Errors
 /// See [`Error`].
-#[compiled_once]
 pub async fn cases_to_show(
     client: &Client,
     shown: &[&AuditTrail],
 ) -> Result<(Vec<String>, Vec<String>), Error> {
-    let scope = Scope::of(client, Start::cases(Verb::Show, shown)).await?;
+    cases_in_scope(client, Verb::Show, shown).await
+}
+
+/// Returns the IDs of the further cases that a verb takes with these, and of those that it names.
+///
+/// # Errors
+/// See [`Error`].
+#[compiled_once]
+pub async fn cases_in_scope(
+    client: &Client,
+    verb: Verb,
+    cases: &[&AuditTrail],
+) -> Result<(Vec<String>, Vec<String>), Error> {
+    let scope = Scope::of(client, Start::cases(verb, cases)).await?;
     let further = scope.cases().filter(|member| member.link != Link::Own);
     let further = further.filter_map(|member| id_of(&member.trail.subject));
     let named = scope
@@ -159,7 +174,7 @@ pub async fn person_scope(
     reads_contents: bool,
 ) -> Result<PersonScope, Error> {
     let coverage = client.coverage(person).await?;
-    let start = Start::person(client, Verb::Access, coverage.names()).await?;
+    let start = Start::person(client, Verb::Access, &coverage).await?;
     let own: BTreeSet<_> = start.subjects().into_iter().collect();
     let notes = CandidateNotes::load(client, &request_targets(coverage)).await?;
 
@@ -258,6 +273,26 @@ pub fn names_of_id(client: &Client, id: &str) -> Vec<String> {
     let mut names = client.session_keys(&names::display(id));
     names.push(id.to_owned());
     names
+}
+
+/// Returns the cases that [`extend_holds`] would put on hold, each with the hold's approver.
+///
+/// # Errors
+/// See [`Error`].
+#[compiled_once]
+pub async fn awaiting_hold(
+    client: &Client,
+    cases: &[String],
+) -> Result<BTreeMap<Subject, String>, Error> {
+    let typed = |id: &String| names::display(id).into_owned();
+    let ids: Vec<_> = cases.iter().map(typed).collect();
+
+    let mut approvers = BTreeMap::new();
+    for (case, hold) in client.missing_holds(&ids).await? {
+        let approver = Record::of(&hold).and_then(|hold| hold.get(field::APPROVER));
+        approvers.insert(case, approver.unwrap_or(&hold.actor).to_owned());
+    }
+    Ok(approvers)
 }
 
 /// Like [`Client::extend_holds`], and for those of these cases that are strays of a held chat.

@@ -8,7 +8,7 @@ use candor_ledger::entry::tenant::PERSONS_FIELD;
 use candor_ledger::entry::{Model, Subject};
 use candor_ledger::rules::ID_FIELDS;
 use candor_records::record::digests::{self, Keyed};
-use candor_records::record::names;
+use candor_records::record::names::{self, Folding};
 use candor_records::record::privacy::{self, Storage, USER_FIELD};
 use candor_records::record::schema::RecordKind;
 
@@ -32,11 +32,11 @@ pub(crate) fn normalize_subject(subject: &Subject) -> Subject {
 }
 
 /// Spells a record's names. Its persons become unkeyed digests, of which the first stays in `person`.
-pub(crate) fn normalize_fields(kind: &str, mut fields: Object, fold_case: bool) -> Object {
+pub(crate) fn normalize_fields(kind: &str, mut fields: Object, folding: Folding) -> Object {
     if kind == RecordKind::Inference
         && let Some(user) = fields.get(USER_FIELD).and_then(Value::as_str)
     {
-        let digest = person_digest(user, fold_case).to_string();
+        let digest = person_digest(user, folding).to_string();
         fields.insert(USER_FIELD.to_owned(), digest.into());
     }
 
@@ -63,7 +63,7 @@ pub(crate) fn normalize_fields(kind: &str, mut fields: Object, fold_case: bool) 
     let mut seen = BTreeSet::new();
     let persons: Vec<_> = stated_persons(&fields)
         .into_iter()
-        .map(|person| person_digest(person, fold_case).to_string())
+        .map(|person| person_digest(person, folding).to_string())
         .filter(|person| seen.insert(person.clone()))
         .collect();
 

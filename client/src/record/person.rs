@@ -10,7 +10,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::internal::{FieldErrorExt as _, TaggedDigestExt as _, name_problem};
 use candor_macros::compiled_once;
-use candor_records::record::names;
+use candor_records::record::names::{self, Folding};
 
 use crate::client::Client;
 use crate::error::Error;
@@ -135,6 +135,10 @@ pub(crate) struct Coverage {
     /// The spellings that an entry may have in place of a pseudonym, because nodes of 0.1.0 accepted
     /// that over gRPC. They go to the nodes in searches, and must never be written.
     clear: Vec<String>,
+    /// The pseudonyms of the spellings in another letter case, which may be a stranger's.
+    pub(crate) of_other_spellings: Vec<String>,
+    /// The ID itself in all those spellings. It is empty if only a pseudonym was given.
+    pub(crate) spellings: Vec<String>,
     pub(crate) gaps: Vec<Gap>,
     /// Whether the tenant has a registered key.
     pub(crate) is_keyed: bool,
@@ -172,8 +176,8 @@ impl Client {
     /// said when the client last fetched it, which [`Client::register`] and the first write do. To
     /// compare with entries, use [`Client::pseudonyms`].
     pub fn pseudonym(&self, person: &str) -> String {
-        let fold_case = self.inner.register.known().register.folds_case();
-        self.keyed(person_digest(person, fold_case)).to_string()
+        let folding = Folding::of(self.inner.register.known().register.folds_case());
+        self.keyed(person_digest(person, folding)).to_string()
     }
 
     /// Returns a text that can stand in a record's `person` and does not reveal the identifier, for
@@ -220,7 +224,7 @@ impl Client {
 
         let state = self.inner.fetch_register(None).await?;
         let key_count = state.register.keys().len();
-        let gaps = if is_keyed(person_digest(person, false)) {
+        let gaps = if is_keyed(person_digest(person, Folding::Addresses)) {
             let has_others = key_count > 1 || !state.has_always(Register::is_strict);
             if has_others {
                 vec![Gap::OtherKeys]
@@ -238,8 +242,24 @@ impl Client {
             clear.retain(|name| name_problem(name).is_none() && !pseudonyms.contains(name));
         }
 
+        let mut spellings = Vec::new();
+        let mut of_other_spellings = Vec::new();
+        let is_digest = TaggedDigest::parse_tagged(&names::normalise(person)).is_some();
+        if !is_digest && DeferredPseudonym::parse(person).is_none() {
+            let others = names::other_spellings(person);
+            if !state.has_always(Register::folds_case) {
+                let digests = others.iter().map(|spelling| digest(spelling));
+                let keyed = digests.flat_map(|digest| self.under_each_key(digest));
+                of_other_spellings.extend(keyed.map(|pseudonym| pseudonym.to_string()));
+                of_other_spellings.retain(|pseudonym| !pseudonyms.contains(pseudonym));
+            }
+            spellings = [names::person_spellings(person, false), others].concat();
+        }
+
         Ok(Coverage {
             pseudonyms,
+            of_other_spellings,
+            spellings,
             clear,
             gaps,
             is_keyed: key_count > 0,
@@ -247,7 +267,7 @@ impl Client {
     }
 
     pub(crate) fn pseudonyms_under(&self, register: &Register, person: &str) -> Vec<String> {
-        let mut digests = vec![person_digest(person, register.folds_case())];
+        let mut digests = vec![person_digest(person, Folding::of(register.folds_case()))];
         if let Some(deferred) = DeferredPseudonym::parse(person) {
             digests.push(deferred.exact);
             if register.ever_folded() {
@@ -269,7 +289,7 @@ impl Client {
         pseudonyms.iter().map(ToString::to_string).collect()
     }
 
-    fn gaps(&self, state: &TenantState) -> Vec<Gap> {
+    pub(crate) fn gaps(&self, state: &TenantState) -> Vec<Gap> {
         if !state.can_register() {
             return vec![Gap::NoRegister];
         }
@@ -315,11 +335,11 @@ pub(crate) fn stated_persons(fields: &Object) -> Vec<&str> {
 }
 
 /// Returns the digest from which a writer computes a person's pseudonym.
-pub(super) fn person_digest(person: &str, fold_case: bool) -> TaggedDigest {
+pub(crate) fn person_digest(person: &str, folding: Folding) -> TaggedDigest {
     match DeferredPseudonym::parse(person) {
-        Some(deferred) if fold_case => deferred.folded,
+        Some(deferred) if folding == Folding::Everything => deferred.folded,
         Some(deferred) => deferred.exact,
-        None => digest(&names::person(person, fold_case)),
+        None => digest(&names::person(person, folding)),
     }
 }
 
@@ -328,7 +348,7 @@ pub(crate) fn is_keyed(digest: TaggedDigest) -> bool {
 }
 
 /// Hashes a spelling, unless it is a tagged digest already.
-fn digest(spelling: &str) -> TaggedDigest {
+pub(crate) fn digest(spelling: &str) -> TaggedDigest {
     TaggedDigest::parse_tagged(spelling)
         .unwrap_or_else(|| TaggedDigest::sha3(sha3_256(spelling.as_bytes())))
 }

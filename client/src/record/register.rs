@@ -191,7 +191,7 @@ impl Client {
     ) -> Result<Recorded, Error> {
         if !state.register.exists() {
             change.strict.get_or_insert(state.is_new_ledger());
-            change.fold_case.get_or_insert(state.is_new_ledger());
+            change.fold_case.get_or_insert(false);
         }
 
         let record = NewRecord {

@@ -7,6 +7,8 @@ use candor_records::record::turn::{KEY_DIGITS, KEY_PREFIX};
 use hmac::{KeyInit as _, Mac as _, SimpleHmac};
 use sha3::Sha3_256;
 
+use candor_records::record::names::Folding;
+
 use super::person::person_digest;
 use crate::client::Client;
 use crate::request::key_ring::KeyRing;
@@ -48,7 +50,7 @@ impl LinkSecret<'_> {
     /// See [`Client::deferred_pseudonym`].
     pub fn deferred_pseudonym(self, person: &str) -> String {
         let keyed = |fold_case| {
-            let digest = person_digest(person, fold_case);
+            let digest = person_digest(person, Folding::of(fold_case));
             self.key
                 .map_or(digest, |key| key.pseudonym("person", digest))
         };

@@ -154,7 +154,7 @@ impl NewRecord {
     pub(super) fn mask_credentials(&mut self) -> bool {
         let mut has_any = false;
         for content in &mut self.contents {
-            if [ERASABLE_FIELDS_ROLE, "fields", "input"].contains(&content.role.as_str())
+            if content.is_data()
                 && let Cow::Owned(masked) = credentials::mask_in_data(&content.value)
             {
                 content.value = masked.into();
@@ -317,6 +317,13 @@ impl NewRecord {
         self.contents
             .iter()
             .position(|content| content.role == ERASABLE_FIELDS_ROLE)
+    }
+}
+
+impl NewContent {
+    /// Whether it has a record's erasable fields, or a decision's input.
+    pub(crate) fn is_data(&self) -> bool {
+        [ERASABLE_FIELDS_ROLE, "fields", "input"].contains(&self.role.as_str())
     }
 }
 

@@ -55,6 +55,10 @@ pub enum CandidateReason {
     Recording,
     /// They are reviews or outcomes under the ID of one of the person's calls.
     Review,
+    /// They name the person's ID in another letter case.
+    OtherSpelling,
+    /// They have the person's ID in an input, a further field or a batch file.
+    Mention,
 }
 
 /// An officer's decision about the candidates of an erasure. The default decides nothing.
@@ -106,6 +110,10 @@ impl Candidate {
             CandidateReason::File => "with a file that the person's call refers to",
             CandidateReason::Recording => "with a recording whose transcript the person sent",
             CandidateReason::Review => "under the ID of one of the person's calls",
+            CandidateReason::OtherSpelling => "with the person's ID in another letter case",
+            CandidateReason::Mention => {
+                "with the person's ID in an input, a further field or a batch file"
+            }
         };
         match self.readable {
             1 => format!("1 record {reason}"),
@@ -128,6 +136,8 @@ impl CandidateReason {
             Self::File => "file",
             Self::Recording => "recording",
             Self::Review => "review",
+            Self::OtherSpelling => "other_spelling",
+            Self::Mention => "mention",
         }
     }
 }

@@ -67,6 +67,8 @@ pub(crate) struct Member {
     pub(crate) others: BTreeSet<Seq>,
     /// Whether that case knows the person by another name too.
     pub(crate) has_aliases: bool,
+    /// The digests of the contents, if the link leads to only some of its records' contents.
+    pub(crate) only: Option<BTreeSet<[u8; 32]>>,
 }
 
 /// A case that a verb names.

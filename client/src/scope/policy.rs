@@ -46,6 +46,8 @@ pub enum Verb {
 pub enum Rule {
     /// Covers them too.
     Follow,
+    /// Leaves them alone, and acts on its own records only once those are due too.
+    Wait,
     /// Leaves them alone, and names them.
     List,
     /// Does nothing at all, and asks for a choice.
@@ -57,6 +59,7 @@ pub enum Rule {
 const VERBS: usize = Verb::ErasePerson.column() + 1;
 
 const F: Rule = Rule::Follow;
+const W: Rule = Rule::Wait;
 const L: Rule = Rule::List;
 const R: Rule = Rule::Refuse;
 const I: Rule = Rule::Ignore;
@@ -122,12 +125,18 @@ links! {
 
     /// The cases that name the person. You sent `x-candor-person: ann`.
     Person                [I    I    I    I    I    I    I    I    I    I    I    F    F    F]
+    /// The cases that name the person's ID in lower case, in upper case, or capitalised. You erase
+    /// `anna`, and a record has `Anna`.
+    OtherSpelling         [I    I    I    I    I    I    I    I    I    I    I    L    F    L]
+    /// A record that has the person's ID only in its input, a further field, or a batch file. A logger's
+    /// input has `customer_id`, or `employee_id` stands beside `user_id`.
+    Mention               [I    I    I    I    I    I    I    I    I    I    I    L    F    L]
     /// The other cases of a case's person. Ann complains in one chat, and is answered in the next.
     OtherCase             [I    I    I    I    I    I    L    I    I    I    I    I    I    I]
     /// A stray under the ID of one of its calls. A review stayed under `chatcmpl-9f2c`.
-    CallStray             [I    I    F    F    F    I    F    F    I    F    F    F    F    F]
+    CallStray             [I    I    F    F    F    I    F    F    I    F    W    F    F    F]
     /// A stray under the ID of its session or trace. A review stayed under `chat-17`.
-    SessionStray          [I    I    F    L    F    I    F    F    I    F    F    F    F    F]
+    SessionStray          [I    I    F    L    F    I    F    F    I    F    W    F    F    F]
     /// A stray whose ID also leads to other chats. Ann and Bo both sent `x-session-id: 1`, and a
     /// review has that ID.
     SharedStray           [I    I    L    L    L    I    F    L    I    L    L    L    F    L]
@@ -160,13 +169,10 @@ links! {
     Output                [I    I    I    I    I    I    F    F    I    F    F    F    F    F]
     /// The other cases that got such an output, and keep no copy of it. Bo got Ann's cached answer
     /// without `keep_answers`.
-    Recipient             [I    I    I    I    I    I    I    L    I    F    I    I    I    L]
-    /// The copies that `get_or_compute` has kept of an output which is named by its fingerprint. You
-    /// erase an answer that has leaked a secret.
+    Recipient             [I    I    I    I    I    I    I    L    I    W    I    I    I    L]
+    /// The copies of an output that is named by its fingerprint, in the calls that got it and in their
+    /// later turns. You erase an answer that has leaked a secret.
     AnswerCopy            [I    I    I    I    I    I    I    F    I    I    I    I    I    I]
-    /// The same in the records of a gateway's calls, which have it as part of their chats. A gateway
-    /// has served that answer.
-    ChatsCopy             [I    I    I    I    I    I    I    L    I    I    I    I    I    I]
     /// The case that computed an answer which it got from the cache, and did not store. Bo got
     /// Ann's cached answer.
     Source                [I    I    I    I    I    I    F    I    I    I    I    I    F    I]
@@ -228,6 +234,8 @@ impl Link {
             CandidateReason::SameTrace => Self::SameTrace,
             CandidateReason::Unreadable => Self::Unreadable,
             CandidateReason::Review => Self::SharedStray,
+            CandidateReason::OtherSpelling => Self::OtherSpelling,
+            CandidateReason::Mention => Self::Mention,
             CandidateReason::Quotation
             | CandidateReason::ListedBefore
             | CandidateReason::File

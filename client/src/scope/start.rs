@@ -18,6 +18,7 @@ use super::{Listed, records_of, seqs_of};
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::conceal::normalize_subject;
+use crate::record::person::Coverage;
 use crate::response::recorded::Recorded;
 use crate::response::trail::AuditTrail;
 
@@ -46,6 +47,10 @@ pub(super) struct Person {
     pub(super) names: Vec<String>,
     /// The entries that have any of them.
     pub(super) found: Vec<Recorded>,
+    /// See [`Coverage::of_other_spellings`].
+    pub(super) other_names: Vec<String>,
+    /// See [`Coverage::spellings`].
+    pub(super) spellings: Vec<String>,
 }
 
 impl Start {
@@ -62,7 +67,7 @@ impl Start {
         for member in set.reached() {
             match verb.rule(member.route) {
                 Rule::Follow => start.seeds.push(Seed::new(member.subject(), member.route)),
-                Rule::List => start.listed.push(Listed {
+                Rule::List | Rule::Wait => start.listed.push(Listed {
                     subject: member.subject(),
                     link: member.route,
                     seq: None,
@@ -86,13 +91,14 @@ impl Start {
         Ok(Self { set, ..start })
     }
 
-    /// Starts from the records that name a person by any of these pseudonyms.
+    /// Starts from the records that name a person.
     #[compiled_once]
     pub(crate) async fn person(
         client: &Client,
         verb: Verb,
-        names: Vec<String>,
+        coverage: &Coverage,
     ) -> Result<Self, Error> {
+        let names = coverage.names();
         let found = client.find_pseudonyms(&names).await?;
         let cases = cases_of(&found);
         let follow = if verb.follows(Link::GuessedTurn) {
@@ -107,7 +113,12 @@ impl Start {
         Ok(Self {
             seeds: seeds.collect(),
             survey: Survey::new(client, cases, Root::Person(&names), follow).await?,
-            person: Some(Person { names, found }),
+            person: Some(Person {
+                names,
+                found,
+                other_names: coverage.of_other_spellings.clone(),
+                spellings: coverage.spellings.clone(),
+            }),
             ..Self::new(verb)
         })
     }

@@ -169,7 +169,18 @@ impl Survey {
         let records = records_of(trail);
         self.spare(&records);
 
-        for mut line in unnamed_lines(&records, branches) {
+        // What an earlier erasure has listed may also name somebody, such as a clerk.
+        let mut lines = unnamed_lines(&records, branches);
+        let mut rest = records.clone();
+        rest.retain(|record| {
+            let is_same = |other: &Record<'_>| other.entry.seq == record.entry.seq;
+            let sign = calls.get(&record.entry.seq);
+            matches!(sign, Some((CandidateReason::ListedBefore, _)))
+                && !lines.iter().flatten().any(is_same)
+        });
+        lines.push(rest);
+
+        for mut line in lines {
             let quoting: Vec<_> = line
                 .iter()
                 .filter_map(|record| calls.get_key_value(&record.entry.seq))

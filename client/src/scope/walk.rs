@@ -9,7 +9,6 @@ use candor_macros::compiled_once;
 use candor_records::case::lineage::is_turn;
 use candor_records::record::schema::field;
 use candor_records::record::view::Record;
-use candor_records::transcript::role;
 use candor_records::transcript::uploads::linked_by;
 
 use super::candidate::{Candidate, CandidateReason, CandidateReview};
@@ -19,7 +18,7 @@ use super::links::copies::Copies;
 use super::links::files::{self, OtherUsers};
 use super::links::nested::{self, Nesting};
 use super::links::sessions::Sessions;
-use super::links::{outputs, people, spans};
+use super::links::{answers, outputs, people, spans};
 use super::policy::{Link, Rule, Verb};
 use super::start::{Seed, Start};
 use super::{Listed, Member, Scope, inventory_of, records_of, seqs_of, strays};
@@ -27,6 +26,8 @@ use crate::cache::outputs::output_in;
 use crate::client::Client;
 use crate::error::Error;
 use crate::response::trail::AuditTrail;
+
+mod doubtful;
 
 const STRAYS: [Link; 4] = [
     Link::CallStray,
@@ -40,7 +41,7 @@ const COPIES: [Link; 4] = [
     Link::RestOfTrace,
     Link::SameTrace,
 ];
-const RECIPIENTS: [Link; 3] = [Link::Recipient, Link::AnswerCopy, Link::ChatsCopy];
+const RECIPIENTS: [Link; 2] = [Link::Recipient, Link::AnswerCopy];
 const UPLOADS: [Link; 3] = [Link::Upload, Link::SharedUpload, Link::OthersUpload];
 
 /// A traversal in progress.
@@ -114,6 +115,8 @@ impl<'w> Walk<'w> {
         self.offer_all(surveyed).await?;
 
         self.follow_person().await?;
+        Box::pin(self.follow_namesakes()).await?;
+        Box::pin(self.follow_mentions()).await?;
         if self.verb().heeds(&[Link::OtherCase]) {
             let records: Vec<_> = self
                 .scope
@@ -192,43 +195,55 @@ impl<'w> Walk<'w> {
 
         let of_members = self.scope.members.iter().flat_map(|member| &member.outputs);
         let entries = of_members.chain(&self.scope.outputs);
-        let covered: BTreeSet<_> = entries
-            .filter_map(|entry| Some((entry.subject.clone(), output_in(entry)?)))
-            .collect();
+        let mut covered = BTreeMap::<_, BTreeSet<_>>::new();
+        for entry in entries {
+            let output = output_in(entry).filter(|output| self.followed_outputs.insert(*output));
+            covered
+                .entry(entry.subject.clone())
+                .or_default()
+                .extend(output);
+        }
 
-        for (result, output) in covered {
-            if !self.followed_outputs.insert(output) {
-                continue;
-            }
+        for (result, mut digests) in covered {
             let is_target = self
                 .scope
                 .cases()
                 .any(|member| member.trail.subject == result);
             let trail = self.trail(&result).await?;
-            let uses = trail
-                .entries
-                .iter()
-                .filter(|event| output_in(&event.entry) == Some(output));
-            if !is_target && (uses.count() < 2 || inventory_of(&trail).is_erased(&output)) {
+            let inventory = inventory_of(&trail);
+            let has_other_users = |output: &[u8; 32]| {
+                let entries = trail.entries.iter();
+                let uses = entries.filter(|event| output_in(&event.entry) == Some(*output));
+                uses.count() > 1 && !inventory.is_erased(output)
+            };
+            digests.retain(|output| is_target || has_other_users(output));
+            if digests.is_empty() {
                 continue;
             }
 
-            for (link, call) in outputs::recipients(self.client, &trail, output).await? {
+            for (link, call) in outputs::recipients(self.client, &trail, &digests).await? {
                 if link == Link::Recipient && !self.taken.contains(&call.seq) {
                     self.list(&call.subject, link, None);
-                } else if link != Link::Recipient && is_target {
-                    let case = self.trail(&call.subject).await?;
-                    let mut records = Vec::from_iter(Record::of(&call));
-                    let inventory = inventory_of(&case);
-                    records.retain(|call| {
-                        inventory
-                            .readable(*call)
-                            .iter()
-                            .any(|name| *name == role::ANSWER)
-                    });
-                    self.reach(&case, link, &records, None);
+                } else if is_target && self.verb().follows(link) {
+                    self.take_copies(&call).await?;
                 }
             }
+        }
+        Ok(())
+    }
+
+    async fn take_copies(&mut self, call: &Entry) -> Result<(), Error> {
+        let Some(call) = Record::of(call) else {
+            return Ok(());
+        };
+
+        let case = self.trail(&call.entry.subject).await?;
+        let copies = Box::pin(answers::in_case(self.client, &case, call)).await?;
+        if !copies.is_empty() {
+            // One record can have copies of several outputs.
+            let member = self.take(&case, Link::AnswerCopy, BTreeSet::new());
+            member.seqs = copies.keys().copied().collect();
+            member.only = Some(copies.into_values().flatten().collect());
         }
         Ok(())
     }
@@ -290,6 +305,7 @@ impl<'w> Walk<'w> {
             is_whole,
             others: BTreeSet::new(),
             has_aliases: false,
+            only: None,
         });
         let member = self.scope.members.last_mut();
         member.expect("invariant: it was just added")
@@ -321,7 +337,9 @@ impl<'w> Walk<'w> {
             (Rule::Follow | Rule::List, Some(candidate)) => {
                 self.scope.candidates.push((link, candidate));
             }
-            (Rule::Follow | Rule::List, None) => self.list(&trail.subject, link, None),
+            (Rule::Follow | Rule::List, None) | (Rule::Wait, _) => {
+                self.list(&trail.subject, link, None);
+            }
             (Rule::Refuse | Rule::Ignore, _) => {}
         }
     }
@@ -336,7 +354,7 @@ impl<'w> Walk<'w> {
                     self.take(&trail, link, candidate.entries.into_iter().collect());
                 }
                 Rule::List => self.scope.candidates.push((link, candidate)),
-                Rule::Refuse | Rule::Ignore => {}
+                Rule::Wait | Rule::Refuse | Rule::Ignore => {}
             }
         }
         Ok(())

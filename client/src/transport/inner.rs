@@ -1,11 +1,13 @@
 //! The state shared by all calls of a client.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{SemanticMatch, Subject};
 use candor_ledger::fingerprint::{FieldError, FingerprintFields};
 use candor_ledger::ids::{RequestId, Seq};
@@ -56,6 +58,8 @@ pub(crate) struct Inner {
     pub(crate) tenant_key: Option<Arc<TenantKey>>,
     pub(crate) key_ring: Option<KeyRing>,
     pub(crate) register: RegisterCache,
+    /// The digests of the spellings of each held person's ID, by the content that has it.
+    pub(crate) held_persons: Mutex<BTreeMap<[u8; 32], Vec<TaggedDigest>>>,
     pub(crate) outage: Outage,
     pub(crate) max_age: Duration,
     pub(crate) timeout: Duration,

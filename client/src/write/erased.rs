@@ -4,17 +4,18 @@
 //! ledger before the request is therefore found by the erasure. For one that enters it later, the
 //! guard sees the request either before the record is sent, or when it looks again afterwards.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
-use candor_ledger::entry::Subject;
 use candor_ledger::entry::tenant::PERSONS_FIELD;
+use candor_ledger::entry::{Body, Subject};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::internal::expiry::RETENTION_REASON;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::record::action::Observer;
-use candor_records::record::schema::field;
+use candor_records::record::schema::{RecordKind, field};
 use tokio::time::Instant;
 
 use crate::client::Client;
@@ -25,7 +26,7 @@ use crate::erase::request::{
 use crate::error::Error;
 use crate::record::conceal::normalize_subject;
 use crate::record::person::stated_persons;
-use crate::request::record::{KEY_ROLE, NewRecord};
+use crate::request::record::{KEY_ROLE, NewRecord, Search};
 
 /// The shortest time between two searches for new requests.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
@@ -148,12 +149,50 @@ impl ErasureGuard {
         Ok(())
     }
 
-    /// Whether any erasure was requested from this time on, as far as the guard has loaded them.
-    pub(crate) fn has_request_since(&self, time: Micros) -> bool {
-        self.requests
-            .values()
-            .flatten()
-            .any(|request| request.time >= time)
+    /// Whether anybody's erasure was requested, or a retention run has erased, from this time on.
+    #[compiled_once]
+    pub(crate) async fn has_erased_since(&mut self, time: Micros) -> Result<bool, Error> {
+        self.refresh(time).await?;
+        let mut requests = self.requests.values().flatten();
+        if requests.any(|request| request.time >= time) {
+            return Ok(true);
+        }
+        if self.is_denied {
+            return Ok(false);
+        }
+
+        let removals = Search {
+            kind: Some(RecordKind::Removal.to_string()),
+            ..Search::default()
+        };
+        let newest = self.client.find_newest(vec![removals], 1).await?;
+        Ok(newest.iter().flatten().any(|run| run.entry.time >= time))
+    }
+
+    /// Whether a retention rule has taken contents that its case got after a record began to wait.
+    #[compiled_once]
+    pub(crate) async fn is_past_retention(&self, record: &WaitingRecord) -> Result<bool, Error> {
+        if self.is_denied {
+            return Ok(false);
+        }
+
+        let trail = self.client.trail_or_empty(&record.subject).await?;
+        let mut newer = HashSet::new();
+        for event in &trail.entries {
+            match &event.entry.body {
+                Body::RecordAdd(add) if event.entry.time >= record.since => {
+                    newer.extend(add.content.values().map(|content| content.digest));
+                }
+                Body::Erase(erase)
+                    if erase.reason.starts_with(RETENTION_REASON)
+                        && newer.contains(&erase.digest) =>
+                {
+                    return Ok(trail.hold().is_none());
+                }
+                _ => {}
+            }
+        }
+        Ok(false)
     }
 
     /// Notes whom a record names. Call it for all records of a batch first, because a later one can

@@ -8,8 +8,10 @@ use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::tenant::{self, COMMITMENT_FIELD, KEY_FIELD};
 use candor_ledger::entry::{Body, Entry, RecordAdd, Subject};
 use candor_ledger::ids::{RequestId, Seq};
+use candor_ledger::internal::mentions;
 use candor_macros::compiled_once;
 use candor_records::record::digests::Keyed;
+use candor_records::record::names::Folding;
 use candor_records::record::schema::{CaptureMethod, field};
 use futures::future::try_join_all;
 
@@ -193,8 +195,8 @@ impl Deduplicator {
         }
 
         let inner = &*self.client.inner;
-        let fold_case = inner.register.known().register.folds_case();
-        let fields = normalize_fields(&record.kind, fields, fold_case);
+        let folding = Folding::of(inner.register.known().register.folds_case());
+        let fields = normalize_fields(&record.kind, fields, folding);
         let stored = conceal(record, fields, inner.tenant_key.as_deref(), Keyed::All);
         known.insert(identity(stored), EarlierCopy { entry: None });
         self.len += 1;
@@ -300,11 +302,12 @@ impl Client {
         test: &dyn Fn(Object) -> bool,
     ) -> bool {
         let ever_folded = self.inner.register.known().register.ever_folded();
-        let mut spellings = vec![
-            normalize_fields(&record.kind, fields.clone(), ever_folded),
-            normalize_fields(&record.kind, fields.clone(), false),
-            fields.clone(),
-        ];
+        let foldings = [Folding::Everything, Folding::Addresses, Folding::Nothing];
+        let foldings = foldings.into_iter().skip(usize::from(!ever_folded));
+        let mut spellings: Vec<_> = foldings
+            .map(|folding| normalize_fields(&record.kind, fields.clone(), folding))
+            .collect();
+        spellings.push(fields.clone());
         spellings.dedup();
         let passes = |key, keyed| {
             spellings
@@ -355,6 +358,7 @@ fn digests_of(entry: &Entry, add: &RecordAdd) -> impl Iterator<Item = ([u8; 32],
     let mut fields = add.record.clone();
     fields.remove(KEY_FIELD);
     fields.remove(COMMITMENT_FIELD);
+    fields.remove(mentions::FIELD);
 
     let mut digests = Vec::from_iter(entry.request_id.map(request_digest));
     digests.extend(source_digest(&fields));

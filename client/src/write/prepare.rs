@@ -10,10 +10,11 @@ use candor_ledger::entry::RECORD_LEN_MAX;
 use candor_ledger::entry::tenant::{COMMITMENT_FIELD, KEY_FIELD, PERSONS_FIELD};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::RequestId;
-use candor_ledger::internal::{FieldErrorExt as _, cipher};
+use candor_ledger::internal::{FieldErrorExt as _, cipher, mentions};
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 use candor_records::packing::Form;
+use candor_records::record::names::Folding;
 use candor_records::record::privacy::PrivacyPolicy;
 use tokio::time::Instant;
 
@@ -374,7 +375,8 @@ impl Client {
     /// Returns a record's fields as the ledger will store them: without erasable fields, with
     /// pseudonyms, and with keyed hashes of its contents and the key's id if the client has a tenant
     /// key. It goes by the register as last fetched; [`Client::is_recorded_in`] does not depend on that.
-    /// A record with contents also gets `candor_commitment`, which is new each time, and is left out here.
+    /// A record with contents also gets `candor_commitment`, which is new each time, and may get
+    /// `candor_mentions`. Both are left out here.
     pub fn ledger_fields(&self, record: &NewRecord) -> Object {
         self.stored_form(record).fields().clone()
     }
@@ -410,14 +412,20 @@ impl Client {
         let mut contents = applied.contents.clone();
         if !contents.is_empty() {
             let key = self.inner.writing_key(state, &form.needs);
+            let folding = Folding::of(state.register.folds_case());
+            if let Some(listed) = super::mentions::of(applied, &fields, folding, key) {
+                fields.insert(mentions::FIELD.to_owned(), listed);
+            }
             let commitment = self.encrypt(&mut contents, packed, key)?;
             fields.insert(COMMITMENT_FIELD.to_owned(), hex::encode(commitment).into());
         }
 
-        // The limit is the caller's to use up, so a record that fills it goes without a commitment.
+        // The limit is the caller's to use up, so a record that fills it goes without these.
         let mut text = fields.to_text();
-        if text.len() > RECORD_LEN_MAX && fields.remove(COMMITMENT_FIELD).is_some() {
-            text = fields.to_text();
+        for name in [COMMITMENT_FIELD, mentions::FIELD] {
+            if text.len() > RECORD_LEN_MAX && fields.remove(name).is_some() {
+                text = fields.to_text();
+            }
         }
 
         let record = NewRecord {

@@ -72,8 +72,11 @@ impl ParsedRecord {
 #[cfg(feature = "schemas")]
 impl NewRecord {
     fn check_permanent_fields(&self) -> Result<(), FieldError> {
-        let fields =
-            crate::record::conceal::normalize_fields(&self.kind, self.record.clone(), false);
+        let fields = crate::record::conceal::normalize_fields(
+            &self.kind,
+            self.record.clone(),
+            candor_records::record::names::Folding::Addresses,
+        );
         let fields = crate::record::conceal::conceal(
             self,
             fields,

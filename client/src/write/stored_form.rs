@@ -7,6 +7,7 @@ use candor_ledger::entry::tenant::KEY_FIELD;
 use candor_ledger::entry::{Model, Subject};
 use candor_ledger::internal::ObjectExt as _;
 use candor_records::record::digests::Keyed;
+use candor_records::record::names::Folding;
 
 use crate::client::Client;
 use crate::record::conceal::{conceal, normalize_fields, write_requirements};
@@ -142,8 +143,8 @@ impl Client {
         needs: &WriteRequirements,
     ) -> Object {
         let key = self.inner.writing_key(state, needs);
-        let fold_case = state.register.folds_case();
-        let fields = normalize_fields(&record.kind, record.record.clone(), fold_case);
+        let folding = Folding::of(state.register.folds_case());
+        let fields = normalize_fields(&record.kind, record.record.clone(), folding);
         let mut fields = conceal(record, fields, key, Keyed::All);
         if let Some(key) = key
             && needs.is_protected

@@ -33,6 +33,10 @@ pub mod recovery {
     pub use crate::recovery::*;
 }
 
+pub mod mentions {
+    pub use crate::mentions::*;
+}
+
 pub mod revocation {
     pub use crate::revocation::*;
 }

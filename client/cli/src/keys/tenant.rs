@@ -60,7 +60,7 @@ pub(crate) enum Command {
         /// Upgrade all clients first.
         #[arg(long, group = "settings", value_name = "BOOL")]
         strict: Option<bool>,
-        /// Whether identifiers that differ only in letter case are one person.
+        /// Whether all IDs that differ only in letter case are one person, and not only e-mail addresses.
         #[arg(long, group = "settings", value_name = "BOOL")]
         fold_case: Option<bool>,
         #[command(flatten)]
@@ -139,6 +139,11 @@ async fn rotate(connection: &Connection, lost: &[String]) -> anyhow::Result<Stri
         .collect();
     LostKeys::explain(Gap::ensure_no_missing_key(&missing).map_err(Into::into))?;
 
+    // Whoever has lost a key may be unable to set such a hold again.
+    if lost.is_empty() {
+        require_lasting_holds(&client).await?;
+    }
+
     let next = file.next_key(ring.tenant())?;
     let ring = ring.with_last(Arc::clone(&next))?;
 
@@ -156,6 +161,18 @@ async fn rotate(connection: &Connection, lost: &[String]) -> anyhow::Result<Stri
         next.id(),
         file.name()
     ))
+}
+
+/// Fails if a hold on a person would not cover their cases under a new key.
+async fn require_lasting_holds(client: &Client) -> anyhow::Result<()> {
+    let holds = candor_client::internal::holds_without_id(client).await?;
+    ensure!(
+        holds.is_empty(),
+        "these holds know their person only under the present key, and would miss the later cases: {}. \
+         Set each again with `candor hold set --person ID`, by the person's own ID, or lift it",
+        candor_client::internal::list_cases(&holds)
+    );
+    Ok(())
 }
 
 /// Registers the keys of a file, or else of the configured ring. Returns the headline to print.

@@ -39,7 +39,7 @@ Examples:
   candor erase --person customer-58213 --dry-run
   candor erase --person customer-58213 --reason gdpr-17 --approver dpo")]
 pub(crate) struct Arguments {
-    /// Decision ID, or a subject. For a fingerprint, the most recent output is erased, with the copies that `get_or_compute` has kept of it.
+    /// Decision ID, or a subject. For a fingerprint, its outputs are erased, with their copies in the calls that got them.
     #[arg(required_unless_present = "person")]
     subject: Option<String>,
     /// Erase every decision about this person, named by the identifier that was recorded.
@@ -181,6 +181,7 @@ fn preview_json(preview: &ErasurePreview) -> Value {
         "summary": preview.summary(),
         "erasable": erasable.collect::<Vec<_>>(),
         "losing_answers": preview.losing_answers.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "joint_records": preview.joint_records.iter().map(|(_, seq)| seq.0).collect::<Vec<_>>(),
         "branches": preview.branches,
         "remaining": remaining_json(&preview.remaining),
         "candidates": candidates_json(&preview.candidates),

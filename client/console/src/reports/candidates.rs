@@ -55,7 +55,7 @@ impl<'c> CandidateReader<'c> {
         candidate: &Candidate,
     ) -> anyhow::Result<candor_report::Table> {
         let rows = self.words(&candidate.subject, &candidate.entries).await?;
-        let remark = "They name nobody. The report's author has added them.";
+        let remark = "Their entries do not name the person. The report's author has added them.";
         Ok(table_of(&candidate.subject, remark, rows))
     }
 

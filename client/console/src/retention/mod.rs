@@ -1,8 +1,10 @@
 //! Retention rules for record contents: finding expired contents and erasing them.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
+use candor_client::internal::PERSON_HOLD_PREFIX;
 use candor_client::{ChangeOptions, Client, NewRecord};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
@@ -14,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 
 mod answers;
+pub(crate) mod disputes;
 mod due;
 pub(crate) mod early;
 mod examined;
@@ -33,6 +36,7 @@ use crate::replica::filter::{Filter, KeyColumn};
 use crate::replica::{CheckResult, Replica, Snapshot};
 use crate::sql::output::Format;
 use crate::sql::{Tables, number, seq_condition};
+use disputes::Dispute;
 use examined::{ExaminedSegments, contents_filter};
 
 /// The decision ID under which removals are recorded in the ledger.
@@ -126,6 +130,9 @@ pub(crate) struct Rules {
     pub(crate) awaits_confirmation: bool,
     #[serde(skip)]
     pub(crate) strays: strays::StrayPairs,
+    /// The cases that a run would put on hold first, each with the approver. See [`Self::with_holds`].
+    #[serde(skip)]
+    awaiting_hold: BTreeMap<Subject, String>,
 }
 
 #[derive(Clone, Deserialize, PartialEq, Serialize)]
@@ -177,10 +184,29 @@ impl Rules {
         self.rule.is_empty() && self.replica_days.is_none() && !self.expire
     }
 
+    /// Lets [`Self::due`] and a forecast know the holds that a run would set before it erases.
+    pub(crate) async fn with_holds(mut self, client: &Client) -> anyhow::Result<Self> {
+        let strays = self.strays.of_held_chats(client).await?;
+        self.awaiting_hold = candor_client::internal::awaiting_hold(client, &strays).await?;
+        Ok(self)
+    }
+
+    /// Returns a question for each pair of maximums that disagree.
+    pub(crate) fn disputes(&self) -> anyhow::Result<Vec<String>> {
+        let retention = self.to_setting()?;
+        let ask = |dispute: &Dispute<'_>| {
+            format!(
+                "{}. Until then, its cases are kept for the longer period",
+                dispute.describe()
+            )
+        };
+        Ok(Dispute::all_in(&retention).iter().map(ask).collect())
+    }
+
     /// Runs each rule's condition by itself, and returns a warning for each that matches nothing. A
     /// mistyped minimum would otherwise protect nothing from a shorter rule.
     pub(crate) async fn check(&self, tables: &Tables) -> anyhow::Result<Vec<String>> {
-        let mut warnings = self.delays.clone();
+        let mut warnings = [self.delays.clone(), self.disputes()?].concat();
         for rule in &self.rule {
             let (name, _) = rule.days()?;
             warnings.extend(rule.scope_warning());
@@ -247,14 +273,28 @@ impl Rules {
 
         let records = seq_condition(parts.iter().map(|part| part.seqs.clone()));
         let cases = seq_condition(cases.iter().map(|part| part.seqs.clone()));
+        let quoted = |text: &str| text.replace('\'', "''");
+        let row = |(case, approver): (&Subject, &String)| {
+            format!("('{}', '{}')", quoted(&case.to_string()), quoted(approver))
+        };
+        // The first row gives the columns their types.
+        let mut awaiting = vec!["('', '')".to_owned()];
+        awaiting.extend(self.awaiting_hold.iter().map(row));
+        let awaiting = awaiting.join(", ");
+
+        // The ID that a person's hold keeps is no content that the hold has saved from a rule.
         Ok(format!(
             "SELECT {columns} FROM ({}) AS r
              LEFT JOIN ({}) AS e ON e.content = r.content
              LEFT JOIN (
-               SELECT subject, action, approver, actor, ROW_NUMBER() OVER (PARTITION BY subject ORDER BY seq DESC) AS place
-               FROM holds
-             ) AS h ON h.subject = r.subject AND h.place = 1 AND (h.action IS DISTINCT FROM 'lift')
-             WHERE e.content IS NULL AND r.until <= CAST('{by}' AS TIMESTAMPTZ)",
+               SELECT subject, approver, actor FROM (
+                 SELECT subject, action, approver, actor, ROW_NUMBER() OVER (PARTITION BY subject ORDER BY seq DESC) AS place
+                 FROM holds
+               ) AS latest WHERE place = 1 AND (action IS DISTINCT FROM 'lift')
+               UNION ALL SELECT column1 AS subject, column2 AS approver, column2 AS actor FROM (VALUES {awaiting}) AS awaiting
+             ) AS h ON h.subject = r.subject
+             WHERE e.content IS NULL AND (h.subject IS NULL OR r.subject NOT LIKE 'decision:{PERSON_HOLD_PREFIX}%')
+               AND r.until <= CAST('{by}' AS TIMESTAMPTZ)",
             self.periods_sql(&records, &cases)?,
             erased_sql(&cases)
         ))

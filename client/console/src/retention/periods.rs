@@ -5,6 +5,9 @@
 
 use std::fmt::Write as _;
 
+use candor_records::judge::settings::Retention;
+
+use super::disputes::Dispute;
 use super::strays::StrayPairs;
 use super::{DAY_MICROS, Rule};
 use crate::replica::outline::Outline;
@@ -12,7 +15,8 @@ use crate::replica::outline::Outline;
 /// Selects each record, its `rule`, and `until` when it is kept. Of the rules that
 /// match its case, the longest minimum and the shortest maximum count, and the one that ends later
 /// applies. Without a match, both columns are null. The `earlier` minimums only postpone the end,
-/// and for the records of a model, so does every minimum that is not meant for models.
+/// and for the records of a model, so does every minimum that is not meant for models. So does a
+/// [disputed](Dispute) maximum.
 ///
 /// Both conditions are on `entries`: `records` selects the records, and `cases` must hold for all
 /// entries of their cases. A stray matches the rules that its chat does.
@@ -29,6 +33,14 @@ pub(super) fn sql(
     }
     periods.sort_by_key(|((_, days), ..)| *days);
 
+    let rules = rules.iter().map(Rule::to_setting);
+    let retention = Retention {
+        rules: rules.collect::<anyhow::Result<_>>()?,
+        ..Retention::default()
+    };
+    let pairs = Dispute::all_in(&retention);
+
+    let mut disputed = Vec::new();
     let mut joins = String::new();
     let mut minimums = Vec::new();
     let mut maximums = Vec::new();
@@ -69,6 +81,11 @@ pub(super) fn sql(
             matches.push_str(" AND r.kind <> 'model'");
         }
 
+        let setting = rule.to_setting()?;
+        if pairs.iter().any(|dispute| *dispute.longer == setting) {
+            disputed.insert(0, (matches.clone(), name, days));
+        }
+
         // The first match counts: the shortest maximum, and the longest minimum.
         if is_earlier {
             dropped.insert(0, (matches, name, days));
@@ -81,16 +98,17 @@ pub(super) fn sql(
 
     Ok(format!(
         "SELECT *,
-             CASE WHEN COALESCE(minimum, maximum) IS NOT NULL THEN GREATEST(minimum_end, maximum_end, dropped_end) END AS until,
+             CASE WHEN COALESCE(minimum, maximum) IS NOT NULL THEN GREATEST(minimum_end, maximum_end, dropped_end, disputed_end) END AS until,
            CASE WHEN minimum IS NULL OR maximum_end > minimum_end THEN maximum ELSE minimum END AS rule
          FROM (
-           SELECT r.seq, r.subject, r.content, r.decision, r.kind, r.occurred, r.time, {}, {}, {}
+           SELECT r.seq, r.subject, r.content, r.decision, r.kind, r.occurred, r.time, {}, {}, {}, {}
            FROM (SELECT * FROM entries WHERE {records}) AS r{joins}
            WHERE r.op = 'record.add' AND r.kind <> 'candor.tenant'
          ) AS matched",
         first_match("minimum", "r.time", &minimums),
         first_match("maximum", "LEAST(r.occurred, r.time)", &maximums),
-first_match("dropped", "r.time", &dropped),
+        first_match("dropped", "r.time", &dropped),
+        first_match("disputed", "LEAST(r.occurred, r.time)", &disputed),
     ))
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use candor_client::internal::{ClientExt as _, ValueToErase};
+use candor_client::internal::{ClientExt as _, PERSON_HOLD_PREFIX, ValueToErase};
 use candor_client::{AuditTrail, ChangeOptions, Client, ErrorCode, TrailEntry, WaitFor};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
@@ -299,6 +299,13 @@ fn trail_of(subject: &str, entries: Vec<Entry>) -> anyhow::Result<AuditTrail> {
 fn plan_case(trail: &AuditTrail, due: &BTreeMap<u64, String>) -> Vec<Plan> {
     let entries = || trail.entries.iter().map(|event| &event.entry);
     let is_held = trail.hold().is_some();
+    // The ID that a person's hold keeps is no content that the hold has saved from a rule.
+    if is_held
+        && matches!(&trail.subject, Subject::Decision(id) if id.starts_with(PERSON_HOLD_PREFIX))
+    {
+        return Vec::new();
+    }
+
     let inventory = Inventory::new(entries());
     let needed = inventory.pieces(|seq| !due.contains_key(&seq.0));
 

@@ -34,7 +34,7 @@ impl StrayPairs {
         for (id, stray) in strays.linked().filter(|(_, stray)| stray.has_contents) {
             let list = match Verb::Retention.rule(stray.link()) {
                 Rule::Follow => &mut pairs.followed,
-                Rule::List | Rule::Refuse => &mut pairs.listed,
+                Rule::Wait | Rule::List | Rule::Refuse => &mut pairs.listed,
                 Rule::Ignore => continue,
             };
             list.extend(stray.chats.iter().map(|chat| (id.clone(), chat.clone())));
@@ -48,6 +48,11 @@ impl StrayPairs {
 
     /// Sets the holds that cases lack, also the strays of held chats. Returns the last new entry.
     pub(super) async fn extend_holds(&self, client: &Client) -> anyhow::Result<Option<Seq>> {
+        Ok(internal::extend_holds(client, &self.of_held_chats(client).await?).await?)
+    }
+
+    /// Returns the strays whose chat is on hold.
+    pub(super) async fn of_held_chats(&self, client: &Client) -> anyhow::Result<Vec<String>> {
         let mut strays = Vec::new();
         if self.all().next().is_some() {
             let holds = client.holds().await?.into_iter();
@@ -57,7 +62,7 @@ impl StrayPairs {
                 .filter(|(_, chat)| held.contains(&Subject::Decision(chat.clone())));
             strays.extend(pairs.map(|(stray, _)| stray.clone()));
         }
-        Ok(internal::extend_holds(client, &strays).await?)
+        Ok(strays)
     }
 
     /// Selects the strays that share the period of a chat which meets a condition, if there can be any.

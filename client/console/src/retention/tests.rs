@@ -1,10 +1,14 @@
 #![allow(clippy::unwrap_used, reason = "test")]
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use candor_client::internal::{Verb, cases_in_scope};
 use candor_ledger::internal::expiry::ExpiryRecord;
 use candor_ledger::time::Micros;
 use candor_test_support::mock::{self, lock};
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 
 use super::due::DuePages;
@@ -71,6 +75,89 @@ fn the_later_of_the_longest_minimum_and_the_shortest_maximum_applies() {
         expected.sort();
         assert_eq!(due, expected);
     });
+}
+
+#[test]
+fn a_stored_maximum_that_a_shorter_one_overrides_keeps_its_cases_and_asks() {
+    with_ledger(async |ledger| {
+        let rules = "[[rule]]\nname = 'all'\ndays = 30\nat_most = true\n\
+            [[rule]]\nname = 'loans'\ndays = 3650\nat_most = true\nwhere = \"category = 'loan'\"";
+        ledger.write(FILE, rules);
+        for id in ["chat", "loan"] {
+            ledger.add(json!({"id": id, "category": id, "content": id}));
+        }
+
+        let tables = tables(&ledger.replica().await).await;
+        let rules = Rules::read(ledger.folder()).unwrap();
+        for (by, expected) in [
+            ("2026-01-01", &["chat"][..]),
+            ("2036-01-01", &["chat", "loan"]),
+        ] {
+            let due = rules.due(&tables, time(by), None).await.unwrap();
+            assert_eq!(rows(&due, "decision"), expected);
+        }
+        let warnings = rules.check(&tables).await.unwrap().concat();
+        assert_contains(
+            &warnings,
+            &["`loans` (at most 3", "`all` (at most 30 days)"],
+        );
+    });
+}
+
+#[test]
+fn the_walk_of_the_replica_takes_the_cases_that_scope_does() {
+    const CHATS: usize = 6;
+    for seed in 0..4 {
+        with_ledger(async move |ledger| {
+            let mut rng = StdRng::seed_from_u64(seed);
+            let mut ids = BTreeSet::from(["nothing".to_owned()]);
+            for chat in 0..CHATS {
+                // Some chats share a session's ID.
+                let session = format!("session-{}", rng.random_range(0..CHATS));
+                let response = format!("chatcmpl-{chat}");
+                ledger.add(json!({
+                    "id": format!("chat-{chat}"), "kind": "inference", "capture": "gateway",
+                    "model": format!("m{chat}"), "content": format!("words {chat}"),
+                    "conversation": session, "response_id": response,
+                }));
+                for id in [session, response] {
+                    if rng.random_bool(0.7) {
+                        ids.insert(id);
+                    }
+                }
+            }
+            for id in &ids {
+                let kind = if rng.random() { "review" } else { "outcome" };
+                ledger.add(json!({"id": id, "kind": kind, "action": "confirm", "content": id}));
+            }
+
+            let replica = ledger.replica().await;
+            let tables = tables(&replica).await;
+            let mut strays = 0;
+            for chat in 0..CHATS {
+                let rule = format!("[[rule]]\nname = 'r'\ndays = 0\nwhere = \"model = 'm{chat}'\"");
+                ledger.write(FILE, &rule);
+                let rules = Rules::in_force(&replica, ledger.folder()).await.unwrap();
+                let due = rules.due(&tables, time("2199-01-01"), None).await.unwrap();
+                let mut due = rows(&due, "decision");
+                due.sort();
+
+                let id = format!("chat-{chat}");
+                let trail = ledger
+                    .client
+                    .auditlog(&format!("decision:{id}"))
+                    .await
+                    .unwrap();
+                let scope = cases_in_scope(&ledger.client, Verb::Retention, &[&trail]).await;
+                let (mut taken, _) = scope.unwrap();
+                strays += taken.len();
+                taken.push(id);
+                taken.sort();
+                assert_eq!(due, taken, "seed {seed}");
+            }
+            assert!(strays > 0, "seed {seed} compares nothing");
+        });
+    }
 }
 
 #[test]

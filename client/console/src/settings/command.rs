@@ -73,6 +73,7 @@ pub(crate) async fn run(
             let changes = read().with_context(|| format!("cannot use `{}`", file.display()))?;
             for change in &changes {
                 change.refuse_new_sql(&settings)?;
+                change.refuse_new_dispute(&settings)?;
                 refuse_skipped_import(change, &settings, folder)?;
                 for warning in change.warnings() {
                     eprintln!("warning: {warning}");

@@ -27,6 +27,7 @@ mod tests;
 
 use crate::monitoring::saved::SavedAnalyses;
 use crate::replica::format_time;
+use crate::retention::disputes::Dispute;
 use crate::retention::schedule::ScheduleState;
 use crate::retention::{Rule, Rules};
 use crate::{findings, legacy};
@@ -134,6 +135,21 @@ impl Change {
                  as they are with `candor settings import --keep-sql`",
                 rule.name
             );
+        }
+        Ok(())
+    }
+
+    /// Fails if it has a maximum that a shorter one always overrides, unless both are in force already.
+    pub(crate) fn refuse_new_dispute(&self, settings: &Settings) -> anyhow::Result<()> {
+        if self.section != Section::Retention {
+            return Ok(());
+        }
+
+        let new: Retention = parse(self.value.clone()).map_err(anyhow::Error::msg)?;
+        let former: Retention = settings.get().ok().flatten().unwrap_or_default();
+        let known = Dispute::all_in(&former);
+        for dispute in Dispute::all_in(&new) {
+            ensure!(known.contains(&dispute), dispute.describe());
         }
         Ok(())
     }

@@ -46,7 +46,7 @@ struct Erased {
 struct Remaining {
     /// The case or cached result.
     subject: String,
-    /// `permanent`, `other_person`, `other_role`, `unattributed`, `shared_piece`, `exported`, `earlier_output` or `legal_hold`.
+    /// `permanent`, `other_person`, `other_role`, `unattributed`, `shared_piece`, `exported` or `legal_hold`.
     reason: &'static str,
     /// The details, for people.
     description: String,

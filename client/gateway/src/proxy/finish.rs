@@ -338,7 +338,7 @@ impl Call {
             field::CANDOR_ANSWER.write(&mut fields, ids.answer);
         }
 
-        if self.stores_contents() {
+        if self.stores_contents() && !self.is_batch(outcome.body.bytes()) {
             // The record has the digest of a vector, which is large, and which nobody reads.
             let is_vector = self.parsed.api.is_embeddings() && outcome.status == Status::Ok;
             let (fitted, is_complete) = if is_vector && !gateway.config.store_embeddings {
@@ -406,7 +406,15 @@ impl Call {
     pub(super) fn stores_contents(&self) -> bool {
         let quotes_another_call = matches!(self.semantic_role, Some(SemanticRole::Judge));
         let may_hide_its_person = self.parsed.is_unreadable && self.persons.is_empty();
-        self.route.settings.stores_content() && !quotes_another_call && !may_hide_its_person
+        self.route.settings.stores_content()
+            && !quotes_another_call
+            && !may_hide_its_person
+            && !self.is_batch(&self.body)
+    }
+
+    /// Whether a body of this call has many people's prompts or answers, which no erasure could part.
+    fn is_batch(&self, body: &[u8]) -> bool {
+        !self.parsed.api.is_inference() && uploads::is_batch(body)
     }
 
     pub(super) fn request_content(&self) -> RawContent<'_> {

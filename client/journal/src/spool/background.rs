@@ -179,7 +179,12 @@ impl SpoolState {
             let front = progress.queue.front().cloned();
             drop(progress);
 
-            if self.until_stopped(runtime, sender.settle()).is_none() {
+            let settling = async {
+                sender.settle().await;
+                // Another program of this spool may have been faster. Else the next round repeats it.
+                let _ = sender.delete_damaged(&self.directory.root).await;
+            };
+            if self.until_stopped(runtime, settling).is_none() {
                 return;
             }
 

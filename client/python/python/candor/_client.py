@@ -216,12 +216,14 @@ class Client(Cache):
     ) -> Erasure:
         """Erases the contents of every decision about a person, and their calls' cached outputs.
 
-        A legal hold raises no error: check `Erasure.status`. If the client lacks a key that the
-        tenant has registered, this erases the rest and raises `ConfigError`, unless `lost_keys`
-        has the ID of that key.
-
-        Calls that only may be the person's are kept as `Erasure.candidates`. Pass those that are
+        Records that only may be the person's are kept as `Erasure.candidates`. Pass those that are
         as `include`, and the others as `exclude`.
+
+        Raises:
+            IncompleteErasure: A legal hold or a candidate has kept something. The rest is erased,
+                and the error's `erasure` has the result.
+            ConfigError: The same for a registered key that the client lacks, unless `lost_keys` has
+                its ID.
         """
         name = _to_required(person, "person")
         call = self._connection.erase_person(
@@ -242,7 +244,7 @@ class Client(Cache):
         """Erases all contents of a decision, and the cached outputs of its calls.
 
         With `roles`, it erases only those contents, and raises `FieldError` first if the case never
-        had one of them. A legal hold raises no error: check `Erasure.status`.
+        had one of them. It raises `IncompleteErasure` as `erase_person` does.
         """
         name, selected = _to_required(decision, "decision"), to_roles(roles, "roles")
         return to_erasure(

@@ -8,6 +8,7 @@ from typing import Any
 
 from candor._candor import Recorded
 from candor._warnings import warn
+from candor.errors import IncompleteErasure
 
 
 @dataclass(frozen=True)
@@ -16,8 +17,8 @@ class Remaining:
 
     subject: str
     reason: str
-    """`legal_hold`, `other_person`, `other_role`, `unattributed`, `shared_piece`, `exported`,
-    `earlier_output` or `permanent`."""
+    """`legal_hold`, `other_person`, `other_role`, `unattributed`, `shared_piece`, `exported` or
+    `permanent`."""
     description: str
 
 
@@ -121,15 +122,18 @@ def to_hold_change(recorded: Recorded, notes: tuple[list[str], list[Any]]) -> Ho
 
 
 def to_erasure(result: tuple[Any, ...]) -> Erasure:
-    """Converts the result of the native module. If it has an error, raises that with the result."""
+    """Converts the result of the native module. If it is unfinished, raises with the result."""
     erased, remaining, not_covered, status, summary, unattributed, candidates, error = result
     remaining = [Remaining(*item) for item in remaining]
     candidates = [Candidate(*item) for item in candidates]
     erasure = Erasure(erased, remaining, not_covered, status, summary, unattributed, candidates)
-    if error is None:
+    if error is not None:
+        error.args = (f"{summary} The cause: {error}",)
+    elif status == "incomplete":
+        error = IncompleteErasure(summary, "LEGAL_HOLD" if erasure.is_blocked else "NEEDS_REVIEW")
+    else:
         return erasure
 
-    error.args = (f"{summary} The cause: {error}",)
     error.erasure = erasure
     raise error
 

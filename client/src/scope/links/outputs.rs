@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_proto::ErrorCode;
-use candor_records::record::schema::{CaptureMethod, field};
+use candor_records::record::schema::field;
 use candor_records::record::view::Record;
 use candor_records::transcript::role;
 
@@ -16,6 +16,7 @@ use crate::error::Error;
 use crate::record::search::by_decision;
 use crate::response::trail::AuditTrail;
 use crate::scope::inventory_of;
+use crate::scope::links::answers;
 use crate::scope::policy::{Link, Verb};
 
 /// Whether an entry is the write of an output, or a hit.
@@ -24,15 +25,16 @@ pub(crate) fn is_output(entry: &Entry) -> bool {
 }
 
 /// Returns the entries of what was cached for a case, of what its `records` were served, or of a
-/// fingerprint's own output. What was cached for a `spared` record is left out.
+/// fingerprint's own outputs. What was cached for a `spared` record is left out.
 pub(crate) async fn find(
     client: &Client,
     trail: &AuditTrail,
     records: &[Record<'_>],
     spared: &BTreeSet<Seq>,
 ) -> Result<Vec<Entry>, Error> {
-    if let Some((event, _)) = trail.newest_write() {
-        return Ok(vec![event.entry.clone()]);
+    if trail.newest_write().is_some() {
+        let writes = trail.writes().map(|(event, _)| event.entry.clone());
+        return Ok(writes.collect());
     }
     let Subject::Decision(id) = &trail.subject else {
         return Ok(Vec::new());
@@ -91,18 +93,20 @@ pub(crate) async fn sources(
     Ok(sources)
 }
 
-/// Returns the calls that got an output of the result in `trail`, each with the link to it.
+/// Returns the calls that got these outputs of the result in `trail`, each with the link to it.
 pub(crate) async fn recipients(
     client: &Client,
     trail: &AuditTrail,
-    output: [u8; 32],
+    outputs: &BTreeSet<[u8; 32]>,
 ) -> Result<Vec<(Link, Entry)>, Error> {
-    let calls = client.calls_of_output(trail, output).await?;
+    let calls = client.calls_of_outputs(trail, outputs).await?;
 
-    let link = |call: Record<'_>| match call.get(field::CAPTURE) {
-        _ if !call.body.content.contains_key(role::ANSWER) => Link::Recipient,
-        Some(CaptureMethod::Sdk) => Link::AnswerCopy,
-        _ => Link::ChatsCopy,
+    let link = |call: Record<'_>| {
+        if call.body.content.contains_key(role::ANSWER) {
+            Link::AnswerCopy
+        } else {
+            Link::Recipient
+        }
     };
     let records = calls.iter().filter_map(Record::of);
     Ok(records
@@ -116,15 +120,17 @@ pub(crate) async fn copies(
     result: &Subject,
     output: [u8; 32],
 ) -> Result<Vec<(Subject, [u8; 32])>, Error> {
-    let mut calls = recipients(client, &client.trail_or_empty(result).await?, output).await?;
+    let trail = client.trail_or_empty(result).await?;
+    let mut calls = recipients(client, &trail, &[output].into()).await?;
     calls.retain(|(link, _)| Verb::Erase.follows(*link));
 
     let mut copies = Vec::new();
     for call in calls.iter().filter_map(|(_, call)| Record::of(call)) {
         let case = client.trail_or_empty(&call.entry.subject).await?;
-        let contents = inventory_of(&case).contents(call).into_iter();
-        let answers = contents.filter(|(name, _)| *name == role::ANSWER);
-        copies.extend(answers.map(|(_, digest)| (case.subject.clone(), digest)));
+        // The later ones are recognised by the call's own, so that goes last.
+        let found = Box::pin(answers::in_case(client, &case, call)).await?;
+        let digests = found.into_values().rev().flatten();
+        copies.extend(digests.map(|digest| (case.subject.clone(), digest)));
     }
     Ok(copies)
 }

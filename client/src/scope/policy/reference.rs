@@ -55,6 +55,7 @@ fn table(heading: &str, columns: &[(Verb, &str)], has_row: impl Fn(Link) -> bool
         for (verb, _) in columns {
             text.push_str(match verb.rule(*link) {
                 Rule::Follow => " takes |",
+                Rule::Wait => " waits |",
                 Rule::List => " names |",
                 Rule::Refuse => " refuses |",
                 Rule::Ignore => " |",

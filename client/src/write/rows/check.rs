@@ -546,7 +546,7 @@ impl SeenRecord {
             position: 0,
             seq: Some(record.entry.seq),
             kind: record.body.kind.clone(),
-            fields: without_commitment(record.body.record.clone()),
+            fields: without_content_fields(record.body.record.clone()),
             series: None,
             has_contents: !record.body.content.is_empty(),
             is_imported: retraction::is_imported(record),
@@ -606,8 +606,9 @@ fn is_follow_up(kind: &str) -> bool {
     FOLLOW_UPS.iter().any(|follow_up| follow_up.name() == kind)
 }
 
-/// The commitment differs each time that the same row is stored.
-fn without_commitment(mut fields: Object) -> Object {
+/// Removes what the SDK derives from a record's contents when it sends them.
+fn without_content_fields(mut fields: Object) -> Object {
+    fields.remove(candor_ledger::internal::mentions::FIELD);
     fields.remove(COMMITMENT_FIELD);
     fields
 }

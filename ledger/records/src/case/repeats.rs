@@ -19,8 +19,9 @@ use crate::record::view::{Record, Revision};
 pub const RECORDS_MAX: usize = 64;
 
 /// The fields that differ from one run to the next.
-const OF_THE_RUN: [&str; 13] = [
+const OF_THE_RUN: [&str; 14] = [
     COMMITMENT_FIELD,
+    candor_ledger::internal::mentions::FIELD,
     field::CANDOR_KEY.name(),
     field::CANDOR_RUN.name(),
     field::CANDOR_UNRETURNED.name(),

@@ -8,6 +8,7 @@ pub(crate) mod fields;
 pub mod layout;
 pub(crate) mod lifecycle;
 pub mod lookup;
+pub mod mentions;
 pub mod names;
 pub(crate) mod personal;
 pub mod persons;

@@ -147,19 +147,66 @@ pub fn spellings(typed: &str) -> Vec<String> {
     distinct([name(typed), encode_name(typed)])
 }
 
-/// Returns the text from which a person's pseudonym is computed. `fold_case` is the tenant's
-/// setting.
-pub fn person(typed: &str, fold_case: bool) -> String {
-    let text = normalise(typed);
-    if fold_case { fold(&text) } else { text }
+/// The persons' IDs in which letter case does not count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Folding {
+    /// None, which only describes what 0.6.0 and earlier may have stored.
+    Nothing,
+    /// E-mail addresses. Generated IDs may differ in nothing but their case.
+    Addresses,
+    /// All, in a tenant that has `fold_case`.
+    Everything,
 }
 
-/// Returns the texts to search for: [`person`] under each setting that the tenant has had, and the
-/// spelling as it was typed, which earlier releases hashed.
+impl Folding {
+    /// Returns what writers do under the tenant's setting.
+    pub fn of(fold_case: bool) -> Self {
+        if fold_case {
+            Self::Everything
+        } else {
+            Self::Addresses
+        }
+    }
+}
+
+/// Returns the text from which a person's pseudonym is computed.
+pub fn person(typed: &str, folding: Folding) -> String {
+    let text = normalise(typed);
+    match folding {
+        Folding::Everything => fold(&text),
+        Folding::Addresses if is_address(&text) => fold(&text),
+        _ => text,
+    }
+}
+
+/// Returns the texts to search for: [`person`] as writers compute it or did, and the spelling as it
+/// was typed, which earlier releases hashed.
 pub fn person_spellings(typed: &str, ever_folded: bool) -> Vec<String> {
-    let folded = person(typed, ever_folded);
-    let exact = person(typed, false);
-    distinct([folded, exact, typed.to_owned()])
+    let folded = person(typed, Folding::of(ever_folded));
+    distinct([folded, normalise(typed), typed.to_owned()])
+}
+
+/// Returns the spellings that may be the same person's, or a stranger's: `anna`, `ANNA` and `Anna`.
+pub fn other_spellings(typed: &str) -> Vec<String> {
+    let text = normalise(typed);
+    let lower = text.to_lowercase();
+    let mut letters = lower.chars();
+    let initial = letters.next().into_iter().flat_map(char::to_uppercase);
+    let capitalised: String = initial.chain(letters).collect();
+
+    let mut spellings = distinct([nfc(&lower), nfc(&text.to_uppercase()), nfc(&capitalised)]);
+    spellings.retain(|spelling| normalise(spelling) != text);
+    spellings
+}
+
+/// Whether an ID has one `@`, with something before it and a dot after it, and no white space.
+pub(crate) fn is_address(id: &str) -> bool {
+    id.split_once('@').is_some_and(|(mailbox, domain)| {
+        !mailbox.is_empty()
+            && domain.contains('.')
+            && !domain.contains('@')
+            && !id.contains(char::is_whitespace)
+    })
 }
 
 /// Unlike `percent_encoding`, it refuses a stray `%`. Signed reports show such a name as stored.
@@ -213,10 +260,21 @@ mod tests {
             ("\u{feff}STRASSE", "stra\u{df}e"),
             ("\u{39f}\u{3a3}", "\u{3bf}\u{3c2}"),
         ] {
-            assert_eq!(person(left, true), person(right, true));
-            assert_ne!(person(left, false), person(right, false));
-            assert_eq!(person(&person(left, true), true), person(left, true));
+            let folded = person(left, Folding::Everything);
+            assert_eq!(folded, person(right, Folding::Everything));
+            assert_eq!(folded, person(&folded, Folding::Everything));
+            assert_eq!(
+                person(left, Folding::Addresses) == person(right, Folding::Addresses),
+                left.contains('@')
+            );
         }
+        assert_eq!(
+            person_spellings("Kim@a.se", false),
+            ["kim@a.se", "Kim@a.se"]
+        );
+        assert_eq!(person_spellings("x7Kq@clients", false), ["x7Kq@clients"]);
+        assert_eq!(other_spellings("kim"), ["KIM", "Kim"]);
+        assert_eq!(other_spellings("17"), [""; 0]);
         assert_eq!(person_spellings("Kim ", true), ["kim", "Kim", "Kim "]);
         assert_eq!(person_spellings("Kim", false), ["Kim"]);
     }

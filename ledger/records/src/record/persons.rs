@@ -18,8 +18,8 @@ pub const FIELD: &str = "person";
 /// The names that say whom a record concerns. Beside them, no other alias names anybody.
 const EXPLICIT: [&str; 2] = ["affecteduserid", FIELD];
 
-/// The aliases that may be those of staff. Beside another alias they name nobody, or a clerk's
-/// erasure would reach the records of every customer.
+/// The aliases that may be those of staff. Beside another alias they are only
+/// [mentions](crate::record::mentions), or a clerk's erasure would take every customer's records.
 const STAFF: [&str; 2] = ["employeeid", "userid"];
 
 /// Returns the persons in a value of `person`: a text, a number, a list of those, or a text that

@@ -34,7 +34,7 @@ const ALIASES: &str = "
 Case and punctuation in a name are ignored: `Model Version`, `modelVersion` and `model_version` are the same field. \
 If several names map to one field, the field's own name wins, then the aliases in the order listed. The others keep their names. \
 Unless `person`, `affectedUserId` or `--map` names the person, each further alias of `person` adds one, with a warning: erasing the patient of a record \
-with `user_id` and `patient_id` reaches it. A further `user_id` or `employee_id` adds nobody, because it may be a clerk's.
+with `user_id` and `patient_id` reaches it. A further `user_id` or `employee_id` adds nobody, because it may be a clerk's. It makes the record a [candidate](erasure.md#candidates) in that person's erasure.
 
 Exact aliases apply everywhere. Loose ones are common words: they apply only to import and ingestion, and only if the column's values fit the field. \
 An import takes [some ambiguous names](../guides/import.md#names-that-can-mean-something-else) for a field only with `--map`. \

@@ -48,6 +48,16 @@ pub fn linked_by(record: Record<'_>) -> Option<&str> {
     }
 }
 
+/// Whether a body is, or has, a batch of requests or their results. Those are many people's.
+pub fn is_batch(body: &[u8]) -> bool {
+    let has = |text: &str| memchr::memmem::find(body, text.as_bytes()).is_some();
+    // Gemini and Vertex AI have no `custom_id`.
+    let has_google_requests = has(r#""request""#) && has(r#""contents""#);
+    let has_google_results = has(r#""response""#) && has(r#""candidates""#);
+    let has_purpose = has("name=\"purpose\"\r\n\r\nbatch\r\n");
+    has(r#""custom_id""#) || has_google_requests || has_google_results || has_purpose
+}
+
 /// Returns the IDs of the files that a request's body refers to.
 pub fn referenced(body: &Value) -> BTreeSet<String> {
     let mut ids = BTreeSet::new();

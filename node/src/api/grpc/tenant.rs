@@ -88,15 +88,15 @@ impl<E: Env> Api<E> {
 /// Returns whether a change creates the register with the ledger's defaults, or adds its first key.
 fn is_first_use(register: &Register, change: &Change, is_new_ledger: bool) -> bool {
     // Only the change that creates the register states its settings.
-    let expected_setting = if register.changes() == 0 {
-        Some(is_new_ledger)
+    let has_defaults = if register.changes() == 0 {
+        // Clients of 0.6.0 fold every ID on a new ledger.
+        let folds_by_default = change.fold_case == Some(is_new_ledger);
+        change.strict == Some(is_new_ledger)
+            && (change.fold_case == Some(false) || folds_by_default)
     } else {
-        None
+        change.strict.is_none() && change.fold_case.is_none()
     };
-    register.keys().is_empty()
-        && change.retire.is_none()
-        && change.strict == expected_setting
-        && change.fold_case == expected_setting
+    register.keys().is_empty() && change.retire.is_none() && has_defaults
 }
 
 methods! {

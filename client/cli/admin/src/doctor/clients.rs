@@ -133,11 +133,18 @@ pub(super) async fn check_key_ring(config: &dyn ClientConfig) -> anyhow::Result<
             Check::KeyRing.unknown(message, "see the finding under `rules`"),
         ]);
     };
-    Ok(vec![compare_with_register(
-        &name,
-        client.key_ring(),
-        &register,
-    )])
+
+    let mut findings = vec![compare_with_register(&name, client.key_ring(), &register)];
+    if register.folds_case() {
+        findings.push(Check::KeyRing.warning(
+            format!(
+                "{name} folds the letter case of every person's ID, so two whose IDs differ only in \
+                 case are one person: one's report has the other's records, and one's erasure destroys them"
+            ),
+            "if your IDs are generated with both cases, run `candor ops keys tenant set --fold-case false`",
+        ));
+    }
+    Ok(findings)
 }
 
 /// Checks that a client stores permanently each field that a mandate in force reads.

@@ -52,6 +52,7 @@ mod node;
 mod on_demand;
 mod paths;
 mod restore;
+mod set_aside;
 mod writing;
 
 const LOOK_TIMEOUT: Duration = Duration::from_secs(5);

@@ -28,7 +28,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use super::host::{self, DirectoryHost};
-use super::{ballast, defaults, layout};
+use super::{ballast, defaults, layout, set_aside};
 use crate::bootstrap::bootstrap_with;
 use crate::provision::register_key;
 use crate::{WAIT_TIMEOUT, member_from_identity};
@@ -78,7 +78,10 @@ pub(super) async fn run_during(
 
     let work = async {
         let node = make_ready(&address, gate).await?;
-        Box::pin(work(&node)).await
+        tokio::select! {
+            outcome = Box::pin(work(&node)) => outcome,
+            () = Box::pin(set_aside::watch()) => unreachable!("it never returns"),
+        }
     };
     let outcome = tokio::select! {
         outcome = work => outcome,

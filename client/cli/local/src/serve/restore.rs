@@ -96,7 +96,9 @@ pub async fn restore(options: &RestoreOptions, progress: Progress<'_>) -> anyhow
     node::run_during(async |node| {
         recovery = update_policy(node).await?;
         if damaged.is_some() && !is_complete {
-            restored.warnings.push(keep_damaged()?);
+            restored
+                .warnings
+                .push(super::set_aside::keep(&set_aside())?);
         }
         fs::remove_dir_all(layout::RESTORING)?;
 
@@ -253,20 +255,6 @@ fn staging() -> PathBuf {
 /// Where a damaged node's data waits until the restore is complete.
 fn set_aside() -> PathBuf {
     Path::new(layout::RESTORING).join("damaged")
-}
-
-/// Keeps that data, in which an expert may find more, and returns a warning.
-fn keep_damaged() -> anyhow::Result<String> {
-    let kept = format!(
-        "{}/damaged-{}",
-        layout::DATA,
-        candor_runtime::now().as_seconds()
-    );
-    fs::rename(set_aside(), &kept)?;
-    Ok(format!(
-        "the damaged files may have more, and are kept in `{kept}`: delete that folder when you no \
-         longer need it, because no erasure reaches it"
-    ))
 }
 
 async fn build(

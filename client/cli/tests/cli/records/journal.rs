@@ -190,19 +190,22 @@ async fn dead_letters_are_retried_erased_and_dropped(root: &Path, journal: &Jour
         &format!("gateway dead-letters retry {invalid} {large}"),
     );
     run(root, &format!("erase --person anna {ERASE}"));
-    wait_until("one is recorded, one erased, and two remain", || {
-        letters.queued().ids().unwrap().is_empty() && journal.dead_letter_count() == 2
+    let erased = listed[2]["id"].as_str().unwrap();
+    wait_until("one is recorded, and one has lost its contents", || {
+        letters.queued().ids().unwrap().is_empty()
+            && journal.dead_letter_count() == 3
+            && letters.read(erased).unwrap().reason.contains("erased")
     })
     .await;
-    assert!(letters.file(large).unwrap().exists());
-    assert_contains(
-        &run(root, "gateway dead-letters drop --all"),
-        &["2 dropped"],
-    );
-    wait_until("none remains", || journal.dead_letter_count() == 0).await;
-    for text in ["Quillfeather", &STANDARD.encode("Quillfeather"), "anna"] {
+    assert!(!letters.read(large).unwrap().contents.is_empty());
+    for text in ["Quillfeather", &STANDARD.encode("Quillfeather"), "\"anna"] {
         assert_eq!(find_text(&root.join("gateway"), text), None, "{text}");
     }
+    assert_contains(
+        &run(root, "gateway dead-letters drop --all"),
+        &["3 dropped"],
+    );
+    wait_until("none remains", || journal.dead_letter_count() == 0).await;
 
     run(root, "record add barrier --field model=m");
     assert_contains(

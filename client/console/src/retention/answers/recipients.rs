@@ -19,7 +19,9 @@ pub(super) fn without_copy(
     writes: &[&Entry],
 ) -> anyhow::Result<BTreeMap<[u8; 32], Vec<Owner>>> {
     let mut waiting = BTreeMap::<_, Vec<_>>::new();
-    if writes.is_empty() || !Verb::Retention.follows(Link::Recipient) {
+    if writes.is_empty()
+        || Verb::Retention.rule(Link::Recipient) != candor_client::internal::Rule::Wait
+    {
         return Ok(waiting);
     }
 

@@ -68,7 +68,8 @@ pub(crate) async fn run(replica: &Replica, args: ExpireArgs, format: Format) -> 
     if args.dry_run {
         report.lines.extend(result::switch(&snapshot));
         let strays = Strays::load(&snapshot, &replica.client).await?;
-        block_in_place(|| report.add_preview(replica, &snapshot, &pending, &strays))?;
+        let held = candor_client::internal::awaiting_hold(client, &[]).await?;
+        block_in_place(|| report.add_preview(replica, &snapshot, &pending, (&strays, &held)))?;
     }
     report.add_expiries(&snapshot, &pending);
 
@@ -99,12 +100,15 @@ impl Report {
         replica: &Replica,
         snapshot: &Snapshot,
         pending: &[Pending],
-        strays: &Strays,
+        links: (
+            &Strays,
+            &std::collections::BTreeMap<candor_ledger::entry::Subject, String>,
+        ),
     ) -> anyhow::Result<()> {
         let mut due = Vec::new();
         if !matches!(super::binding(snapshot), Err(Obstacle::Off)) {
             let preview =
-                Preview::compute(snapshot, &replica.client, pending, strays, |id, rule| {
+                Preview::compute(snapshot, &replica.client, pending, links, |id, rule| {
                     self.lines
                         .push(format!("  {}  {}", escaped(id), describe_cause(rule)));
                     due.push(json!({"case": id, "rule": rule}));

@@ -25,6 +25,7 @@ use crate::chat_strays::Strays;
 use crate::replica::Snapshot;
 use crate::replica::segment::Segment;
 use crate::retention::DAY_MICROS;
+use crate::retention::disputes::Dispute;
 
 const PAGE_SEGMENTS: usize = if cfg!(test) { 1 } else { 4 };
 
@@ -63,6 +64,10 @@ pub(super) struct Planner<'p> {
     void: &'p BTreeSet<Seq>,
     strays: &'p Strays,
     requests: Requests<'p>,
+    /// The names of the maximums that a shorter one always overrides.
+    disputed: Vec<String>,
+    /// For a preview, the cases that a run would put on hold first.
+    pub(super) awaiting_hold: BTreeSet<Subject>,
     /// What is still to be examined.
     requested: Vec<String>,
     segments: VecDeque<Arc<Segment>>,
@@ -111,7 +116,13 @@ impl<'p> Planner<'p> {
         let mut due_times = DueTimes::load(snapshot, policy, time);
         let segments = due_times.possibly_due(snapshot, time);
         let requests = Requests::load(snapshot, client)?;
+        let retention: Retention = snapshot.settings.get().ok().flatten().unwrap_or_default();
+        let disputes = Dispute::all_in(&retention).into_iter();
         Ok(Self {
+            disputed: disputes
+                .map(|dispute| dispute.longer.name.clone())
+                .collect(),
+            awaiting_hold: BTreeSet::new(),
             snapshot,
             binding,
             time,
@@ -228,7 +239,8 @@ impl<'p> Planner<'p> {
 
         let linked = page.related.cases.get(id).into_iter().flatten();
         let mut linked = linked.filter_map(|case| page.histories.get(case));
-        if facts.is_held || linked.any(|case| case.facts.is_held) {
+        let is_held = facts.is_held || self.awaiting_hold.contains(subject);
+        if is_held || linked.any(|case| case.facts.is_held) {
             self.held.insert(facts.first);
             return None;
         }
@@ -340,7 +352,14 @@ impl<'p> Planner<'p> {
 
     /// Returns when a rule lets a subject expire. Without a rule, it never does.
     fn end_under(&self, facts: &Facts, rule: Option<&str>) -> Option<Micros> {
-        self.binding.end(facts, Some(rule?)).ok()
+        let end = self.binding.end(facts, Some(rule?)).ok()?;
+        if facts.follows_cases() {
+            return Some(end);
+        }
+
+        let disputed = self.disputed.iter();
+        let ends = disputed.filter_map(|name| self.binding.end(facts, Some(name)).ok());
+        Some(ends.fold(end, Micros::max))
     }
 
     /// Returns whether a subject is old enough under a rule or, with `None`, for a request.
@@ -392,7 +411,7 @@ impl Page {
                 if ids.contains(id) {
                     related.link(id, chat);
                 }
-                if rule == Rule::Follow && ids.contains(chat) {
+                if rule == Rule::Wait && ids.contains(chat) {
                     related.link(chat, id);
                     strays.entry(chat.clone()).or_default().push(id.clone());
                 }

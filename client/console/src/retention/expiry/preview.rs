@@ -33,7 +33,7 @@ impl Preview {
         snapshot: &Snapshot,
         client: &Client,
         pending: &[Pending],
-        strays: &Strays,
+        (strays, awaiting_hold): (&Strays, &BTreeMap<Subject, String>),
         mut visit: impl FnMut(&str, Option<&str>),
     ) -> anyhow::Result<Self> {
         let mut policy = super::policy(snapshot)?.clone();
@@ -46,6 +46,7 @@ impl Preview {
 
         let void = pending::void(pending);
         let mut planner = Planner::new(snapshot, client, (&policy, time), &void, strays)?;
+        planner.awaiting_hold = awaiting_hold.keys().cloned().collect();
         let mut due = BTreeMap::<_, Totals>::new();
         while let Some(batches) = planner.next_page()? {
             for batch in batches {

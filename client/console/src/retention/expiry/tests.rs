@@ -65,7 +65,10 @@ async fn preview(ledger: &Ledger) -> String {
         &snapshot,
         &ledger.client,
         &pending,
-        &crate::chat_strays::Strays::default(),
+        (
+            &crate::chat_strays::Strays::default(),
+            &std::collections::BTreeMap::new(),
+        ),
         |_, _| (),
     );
     preview.unwrap().lines().join(" ")

@@ -76,6 +76,7 @@ pub(super) struct Preview {
     candidate_count: usize,
     not_covered: Vec<String>,
     minimums: Vec<String>,
+    joint_notice: Option<String>,
 }
 
 /// The effect on one case or cached answer.
@@ -361,6 +362,7 @@ impl Preview {
         candidates: Vec<CandidateRow>,
         user: &User,
     ) -> anyhow::Result<Self> {
+        let joint_notice = preview.joint_notice();
         let is_cached = |(subject, _): &&(Subject, _)| matches!(subject, Subject::Fingerprint(_));
         let cached_answers = preview.erasable.iter().filter(is_cached).count();
         let contents = preview.erasable.len() - cached_answers;
@@ -427,6 +429,7 @@ impl Preview {
             candidate_count: preview.candidates.len(),
             not_covered: describe_gaps(&preview.not_covered),
             minimums: preview.minimums,
+            joint_notice,
         })
     }
 }

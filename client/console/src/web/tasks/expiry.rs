@@ -154,7 +154,9 @@ impl Figures {
             ..Self::default()
         };
         let strays = Strays::load(&snapshot, client).await;
-        if let Err(error) = block_in_place(|| figures.add_plan(&snapshot, client, &strays?)) {
+        let held = candor_client::internal::awaiting_hold(client, &[]).await;
+        let add_plan = || figures.add_plan(&snapshot, client, (&strays?, &held?));
+        if let Err(error) = block_in_place(add_plan) {
             figures.error = Some(format!("{error:#}"));
         }
         Ok(figures)
@@ -164,14 +166,17 @@ impl Figures {
         &mut self,
         snapshot: &Snapshot,
         client: &Client,
-        strays: &Strays,
+        links: (
+            &Strays,
+            &std::collections::BTreeMap<candor_ledger::entry::Subject, String>,
+        ),
     ) -> anyhow::Result<()> {
         self.pending = pending::review(snapshot)?;
         if matches!(expiry::binding(snapshot), Err(Obstacle::Off)) {
             return Ok(());
         }
 
-        let preview = Preview::compute(snapshot, client, &self.pending, strays, |id, _| {
+        let preview = Preview::compute(snapshot, client, &self.pending, links, |id, _| {
             if self.cases.len() < LISTED_MAX {
                 self.cases.push(id.to_owned());
             }

@@ -250,7 +250,10 @@ pub(super) async fn forecast(
 ) -> anyhow::Result<Dated<Forecast>> {
     let shared = Arc::clone(console);
     let task_rules = rules.clone();
-    let compute = async move { Forecast::compute(&task_rules, &shared.view().await?.tables).await };
+    let compute = async move {
+        let rules = task_rules.with_holds(&shared.replica.client).await?;
+        Forecast::compute(&rules, &shared.view().await?.tables).await
+    };
     console.tasks.forecast.get(rules.digest()?, compute).await
 }
 

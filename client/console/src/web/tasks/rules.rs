@@ -112,6 +112,7 @@ pub(super) async fn change(
         retention.grace_days = parse_days(&page.expiry.grace_days).in_field("grace-days")?;
         let change = Change::of(base, &retention)?;
         change.refuse_new_sql(&settings)?;
+        change.refuse_new_dispute(&settings)?;
         Ok((Rules::from_setting(&retention)?, change))
     });
 

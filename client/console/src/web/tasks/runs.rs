@@ -457,7 +457,13 @@ impl Job {
         rules
             .prune_replica(&console.replica, &tables, client, approver)
             .await?;
-        Box::pin(self.expire(run)).await
+        Box::pin(self.expire(run)).await?;
+
+        // Nobody reads the warnings of a scheduled run, and a failure opens a finding.
+        match rules.disputes()?.first() {
+            Some(question) => bail!("the rest is erased, but {question}"),
+            None => Ok(()),
+        }
     }
 
     /// Lets the cases expire that are due, if the settings say so.

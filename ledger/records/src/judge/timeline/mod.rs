@@ -666,6 +666,9 @@ impl RecordEntry<'_> {
         if self.layout >= Layout::V3 && self.is_for_linking(field) {
             return false;
         }
+        if self.layout >= Layout::V7 && field == candor_ledger::internal::mentions::FIELD {
+            return false;
+        }
         if self.layout >= Layout::V5 && field == tenant::COMMITMENT_FIELD {
             return false;
         }
