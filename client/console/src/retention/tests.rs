@@ -99,7 +99,7 @@ fn a_stored_maximum_that_a_shorter_one_overrides_keeps_its_cases_and_asks() {
         let warnings = rules.check(&tables).await.unwrap().concat();
         assert_contains(
             &warnings,
-            &["`loans` (at most 3", "`all` (at most 30 days)"],
+            "can never apply, because `all` (at most 30 days)",
         );
     });
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::ids::Seq;
 use candor_records::record::view::Record;
-use candor_records::transcript::role;
+use candor_records::transcript::{response_words, role};
 use serde_json::Value;
 
 use crate::client::Client;
@@ -36,19 +36,22 @@ pub(crate) async fn in_case(
     later.retain(|record| {
         record.entry.seq > call.entry.seq && !inventory.readable(*record).is_empty()
     });
-    if later.is_empty() || !readable.iter().any(|name| *name == role::ANSWER_TEXT) {
+    // A stream has its words in a content of their own.
+    let mut forms = [role::ANSWER_TEXT, role::ANSWER].into_iter();
+    let form = forms.find(|form| readable.iter().any(|name| name == form));
+    let (Some(form), false) = (form, later.is_empty()) else {
         return Ok(copies);
-    }
+    };
 
-    let mut wanted = vec![Wanted::of(call.entry, [role::ANSWER_TEXT])];
+    let mut wanted = vec![Wanted::of(call.entry, [form])];
     for record in &later {
         wanted.push(Wanted::of(record.entry, inventory.readable(*record)));
     }
     let mut reader = client.content_reader();
     reader.prefetch(Access::Search, &wanted).await?;
-    let answer = reader.read(call.entry.seq, role::ANSWER_TEXT).await?;
-    let answer = answer.whole()?.value;
-    let words = String::from_utf8_lossy(&answer);
+    let answer = reader.read(call.entry.seq, form).await?.whole()?.value;
+    let words = response_words::of(&answer);
+    let words = words.unwrap_or_else(|| String::from_utf8_lossy(&answer).into_owned());
     if words.trim().is_empty() {
         return Ok(copies);
     }

@@ -60,9 +60,15 @@ fn is_upgrade_with_expiry(entry: &Entry) -> bool {
 impl UnindexedEntries {
     /// Adds the next entry, given with its bytes, unless it is of a kind that no index lists.
     pub(crate) fn push(&mut self, entry: Entry, line: &[u8]) {
-        if matches!(entry.body, Body::RecordAdd(_) | Body::Write(_))
-            || is_upgrade_with_expiry(&entry)
-        {
+        let is_listed = matches!(
+            entry.body,
+            Body::RecordAdd(_)
+                | Body::Write(_)
+                | Body::Revoke(_)
+                | Body::Reinstate(_)
+                | Body::ModelSupersede(_)
+        );
+        if is_listed || is_upgrade_with_expiry(&entry) {
             let values = memchr::memchr_iter(b',', line).count();
             self.bytes += line.len() + values * VALUE_OVERHEAD_BYTES;
             self.entries.push(entry);
