@@ -112,6 +112,7 @@ mod response;
 mod retract;
 mod scope;
 mod source;
+mod story;
 mod transport;
 mod verify;
 mod write;

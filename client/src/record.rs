@@ -22,7 +22,6 @@ mod reserved;
 mod roles;
 pub(crate) mod search;
 mod settings;
-mod story;
 mod transcript;
 pub(crate) mod turn;
 

@@ -9,7 +9,8 @@ use candor_verify::canonical::{self, Value};
 use candor_verify::entry::{Body, Entry, Subject};
 use candor_verify::fingerprint::{ExactFields, Fingerprint, FingerprintFields};
 
-use crate::rules::allowed::REFRESH_REASON;
+/// The reason in the entry of a refresh. Before version 6, that entry was a revocation.
+pub const REFRESH_REASON: &str = "a caller asked for a fresh answer";
 
 /// The kind of the records that bar an answer, and that lift the bar.
 pub const KIND: &str = "candor.revocation";

@@ -192,9 +192,13 @@ class Persons(WithModel):
         turn = {"model": "m", "user": "bo", "messages": [*history, {"role": "user", "content": "?"}]}
         ledger.call("chat/completions", completion("Bye."), json=turn, headers=headers)
 
+        other_key = {"authorization": "Bearer invented"}
+        asked = {"json": request | {"user": "cy"}, "headers": other_key}
+        ledger.call("chat/completions", completion(secret, id=new_id()), **asked)
+
         fingerprint = hit.headers["x-candor-fingerprint"]
         preview = ledger.run("erase", fingerprint, "--dry-run")
-        self.assertIn("Another person is named in 3 records", preview)
+        self.assertIn("Another person is named in 4 records", preview)
         ledger.run("erase", fingerprint, *FLAGS)
         self.assertEqual(set().union(*scan(ledger).values()), set())
 

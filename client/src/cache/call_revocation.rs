@@ -76,6 +76,13 @@ impl Client {
             stored_in: call,
             reason: change.reason.to_owned(),
         };
+        if change.op == Op::CacheReinstate
+            && let Some(lifted) = self.reinstate_origin(answer, change).await?
+        {
+            self.lift_bar(&bar, change.options).await?;
+            return Ok(lifted);
+        }
+
         let (recorded, state) = match change.op {
             Op::CacheRevoke => (self.add_bar(&bar, change.options).await?, "already"),
             _ => (self.lift_bar(&bar, change.options).await?, "not"),
@@ -106,6 +113,24 @@ impl Client {
             is_of_gateway: false,
             has_unknown_words: false,
         })
+    }
+
+    /// Reinstates the answer under an earlier tenant key whose bar this one repeats, if there is one.
+    async fn reinstate_origin(
+        &self,
+        answer: Fingerprint,
+        change: Change<'_>,
+    ) -> Result<Option<Revocations>, Error> {
+        for bar in self.standing_bars(answer).await? {
+            let stored = self.entry(bar.stored_in).await?.entry;
+            let is_standing = !self.standing_bars(bar.origin).await?.is_empty();
+            if bar.origin != answer && answer_in(&stored) != Some(answer) && is_standing {
+                return Box::pin(self.change_call(bar.stored_in, change))
+                    .await
+                    .map(Some);
+            }
+        }
+        Ok(None)
     }
 
     /// Returns a result of the request whose newest output has this answer, with that output.

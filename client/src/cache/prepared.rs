@@ -33,6 +33,8 @@ pub(super) struct PreparedSet {
     pub(super) item: SetItem,
     /// The node reports the first that matches, so those that can only bar come first.
     pub(super) aliases: Vec<Alias>,
+    /// The IDs of its answer under the key that writes, and then under each earlier one.
+    pub(super) answers: Vec<Fingerprint>,
 }
 
 /// A result whose state in the ledger decides whether and how the output is stored.
@@ -118,6 +120,7 @@ impl PreparedSet {
             let of_call = trace.take().filter(|trace| is_of_call(trace));
             *trace = of_call.or(guards.first().copied().map(as_trace));
         }
+        let answers = guards.clone();
         guards.extend(&plain.guarding_results);
 
         let alias = |kind, fingerprint, output| Alias {
@@ -138,6 +141,7 @@ impl PreparedSet {
         }
 
         let mut set = Self {
+            answers,
             item: conceal(inner, &plain, form)?,
             plain,
             form,

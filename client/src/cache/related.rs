@@ -15,7 +15,7 @@ use candor_records::record::schema::{RecordKind, field};
 use candor_records::record::view::Record;
 use futures::future::try_join_all;
 
-use super::words::{KeyedRequest, as_field, request_in};
+use super::words::{KeyedRequest, answer_in, as_field, request_in};
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::search::{NextPage, by_trace};
@@ -117,6 +117,28 @@ impl Client {
         Ok(entries
             .filter(|entry| request_in(entry) == Some(request))
             .collect())
+    }
+
+    /// Returns the further calls that got the same words for the same request as any of these: under
+    /// another credential, in another form, or past the cache.
+    pub(crate) async fn calls_with_same_answer(
+        &self,
+        calls: &[&Entry],
+    ) -> Result<Vec<Entry>, Error> {
+        let requests: BTreeSet<_> = calls.iter().filter_map(|call| request_in(call)).collect();
+        let answers: BTreeSet<_> = calls.iter().filter_map(|call| answer_in(call)).collect();
+        let known: BTreeSet<_> = calls.iter().map(|call| call.seq).collect();
+
+        let mut found = Vec::new();
+        for request in requests {
+            found.append(&mut self.entries_asking(request).await?);
+        }
+        found.retain(|entry| {
+            Record::of(entry).is_some()
+                && !known.contains(&entry.seq)
+                && answer_in(entry).is_some_and(|answer| answers.contains(&answer))
+        });
+        Ok(found)
     }
 
     /// Returns the lifecycles of the results that these entries write, but for the known ones.

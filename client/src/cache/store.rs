@@ -196,6 +196,29 @@ impl Client {
         }
     }
 
+    /// Repeats a bar of an earlier tenant key under the present one, by which new calls name their
+    /// answer. Their cases would otherwise not show the revocation.
+    async fn restate_bar(&self, set: &PreparedSet, position: u32) {
+        let barred = set.alias(position).map(|alias| alias.fingerprint);
+        let (Some((present, earlier)), Some(barred)) = (set.answers.split_first(), barred) else {
+            return;
+        };
+        if !earlier.contains(&barred) {
+            return;
+        }
+
+        let restating = async {
+            for mut bar in self.standing_bars(barred).await? {
+                bar.answer = *present;
+                self.add_bar(&bar, ChangeOptions::default()).await?;
+            }
+            Ok::<_, Error>(())
+        };
+        if let Err(error) = Box::pin(restating).await {
+            tracing::warn!(problem = %error, "failed to repeat a revocation under the new tenant key");
+        }
+    }
+
     async fn send_plain(&self, set: &PreparedSet, wait: Wait) -> Result<Attested, Error> {
         let Stored::Written(written, _) = self.send_single(&set.to_pending(), wait).await? else {
             unreachable!("invariant: only a conditional set is answered with an alias");
@@ -245,6 +268,7 @@ impl Client {
                         Err(error) => {
                             // The caller still gets the output, and so belongs to its recipients.
                             self.link_earlier(set, &[found.index]).await;
+                            self.restate_bar(set, found.index).await;
                             *outcome = Err(error);
                         }
                     },

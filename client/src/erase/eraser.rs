@@ -97,9 +97,7 @@ impl<'e> Eraser<'e> {
         members.retain(|member| matters(member));
         self.record_requests(&members).await?;
         for member in &members {
-            let is_included = matches!(member.link, Link::Mention | Link::OtherSpelling);
-            self.result.is_found |=
-                is_included || (member.is_target && !member.trail.entries.is_empty());
+            self.result.is_found |= member.is_target && !member.trail.entries.is_empty();
             self.note_hold(member);
         }
 

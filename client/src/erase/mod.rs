@@ -475,6 +475,9 @@ impl Client {
         walk.search_quotations(&notes.listed).await?;
         let scope = walk.finish();
 
+        // A repeated erasure must not deny what the first one has found.
+        eraser.result.is_found |= scope.has_doubtful || !notes.listed.is_empty();
+
         let is_real = eraser.dry_run.is_none();
         if is_real {
             notes

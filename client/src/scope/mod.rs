@@ -47,6 +47,8 @@ pub(crate) struct Scope {
     pub(crate) to_note: BTreeSet<Seq>,
     /// The calls whose cached answer was computed for no case.
     pub(crate) without_source: Vec<Seq>,
+    /// Whether any record has the person's ID in another spelling, or in its erasable data.
+    pub(crate) has_doubtful: bool,
     pub(crate) gaps: Vec<Gap>,
 }
 

@@ -22,7 +22,7 @@ use super::links::{answers, outputs, people, spans};
 use super::policy::{Link, Rule, Verb};
 use super::start::{Seed, Start};
 use super::{Listed, Member, Scope, inventory_of, records_of, seqs_of, strays};
-use crate::cache::outputs::output_in;
+use crate::cache::outputs::{output_in, output_of};
 use crate::client::Client;
 use crate::error::Error;
 use crate::response::trail::AuditTrail;
@@ -221,12 +221,35 @@ impl<'w> Walk<'w> {
                 continue;
             }
 
-            for (link, call) in outputs::recipients(self.client, &trail, &digests).await? {
-                if link == Link::Recipient && !self.taken.contains(&call.seq) {
-                    self.list(&call.subject, link, None);
-                } else if is_target && self.verb().follows(link) {
-                    self.take_copies(&call).await?;
+            let recipients = outputs::recipients(self.client, &trail, &digests).await?;
+            for (link, call) in &recipients {
+                if *link == Link::Recipient && !self.taken.contains(&call.seq) {
+                    self.list(&call.subject, *link, None);
+                } else if is_target && self.verb().follows(*link) {
+                    self.take_copies(call).await?;
                 }
+            }
+
+            if is_target && self.verb().follows(Link::AnswerCopy) {
+                let calls: Vec<_> = recipients.iter().map(|(_, call)| call).collect();
+                Box::pin(self.take_same_answers(&calls)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the same words for the same request from other calls, and from the results that those got.
+    async fn take_same_answers(&mut self, calls: &[&Entry]) -> Result<(), Error> {
+        for call in self.client.calls_with_same_answer(calls).await? {
+            self.take_copies(&call).await?;
+            if let Some((result, Some(output))) = output_of(self.client, &call).await?
+                && self.followed_outputs.insert(output)
+            {
+                let trail = self.trail(&Subject::Fingerprint(result)).await?;
+                let mut writes = trail.writes();
+                let write = writes.find(|(_, write)| write.output_hash == output);
+                let entry = write.map(|(event, _)| event.entry.clone());
+                self.scope.outputs.extend(entry);
             }
         }
         Ok(())

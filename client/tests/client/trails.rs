@@ -25,10 +25,8 @@ fn subject() -> String {
 async fn busy() -> (Shared, Client) {
     let (cluster, client) = with_paris().await;
     let request = fields("Capital of France?");
-    assert_code(
-        client.set_attested(&request, "Lyon", HOUR).await,
-        "CONFLICT",
-    );
+    let second = client.set_attested(&request, "Lyon", HOUR).await;
+    assert!(second.unwrap().is_conflict());
     for _ in 0..4 {
         client.get_verified::<String>(&request).await.unwrap();
     }
@@ -112,10 +110,8 @@ async fn every_event_in_a_report_is_a_complete_sentence() {
     let request = fields("Capital of France?");
     let fingerprint = client.fingerprint(&request).unwrap();
     client.get_verified::<String>(&request).await.unwrap();
-    assert_code(
-        client.set_attested(&request, "Lyon", HOUR).await,
-        "CONFLICT",
-    );
+    let second = client.set_attested(&request, "Lyon", HOUR).await;
+    assert!(second.unwrap().is_conflict());
 
     let options = ChangeOptions::default;
     let paris = sha3_256(b"Paris");

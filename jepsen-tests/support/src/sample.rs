@@ -100,7 +100,7 @@ impl Sample {
             "training_started",
             "training_completed",
             "training_started",
-            "retired",
+            "deprecated",
         ] {
             sample.record("model:m/1", "model", ("event", step));
         }

@@ -6,7 +6,7 @@ pub use candor_verify::internal::*;
 
 pub use self::extensions::*;
 pub use crate::index::expiries::is_log_file;
-pub use crate::rules::allowed::REFRESH_REASON;
+pub use crate::revocation::REFRESH_REASON;
 pub use crate::rules::decide::decide_with;
 pub use crate::rules::evolve::{evolve_stub, evolve_with};
 pub use crate::rules::overlay::Overlay;

@@ -35,9 +35,6 @@ pub const RULES_V5: u32 = 5;
 /// The version with refreshes, reinstated models, and outputs that have a key of their own.
 pub const RULES_V6: u32 = 6;
 
-/// The reason in the entry of a refresh. Before version 6, that entry was a revocation.
-pub const REFRESH_REASON: &str = "a caller asked for a fresh answer";
-
 /// The newest version that this program can apply.
 pub const RULES_NEWEST: u32 = RULES_V6;
 

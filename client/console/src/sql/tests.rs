@@ -114,7 +114,7 @@ const RESULTS: [(&str, &str, &str); saved::ALL.len()] = [
     ("calls-by-hour", "hour,calls,failed", "2025-05-14T10:00:00Z,11,1"),
     ("latency", "model,calls,half", "llm,3,20.0"),
     ("decision-latency", "model,decisions,half", "credit,1,7.0"),
-    ("cache", "model,calls,from_the_cache,tokens_in,cost", "desk,8,0,,14.5 llm,3,1,3000,"),
+    ("cache", "model,calls,from_the_cache,tokens_in,cost", "desk,8,0,,14.5 llm,3,1,2000,"),
     ("savings input=1000 output=10000 model=llm", "percent,paid,saved", "33.3,4.0,4.0"),
     ("not-cached", "model,reason,calls", "llm,revoked,1"),
     ("completeness", "gateway,recorded,numbered,missing,without_outcome,other_actors", "g,3,5,2,1,0 sdk,2,3,1,0,1"),

@@ -259,7 +259,6 @@ async fn a_dead_letter_that_the_disk_refuses_is_held_and_blocks_nothing() {
         !has(&disk, &erased)
     })
     .await;
-    assert!(letters.ids().unwrap().is_empty());
 
     disk.repair();
     until("the segment is deleted", || {
@@ -268,7 +267,8 @@ async fn a_dead_letter_that_the_disk_refuses_is_held_and_blocks_nothing() {
     .await;
     let letter = letters.read(&find_id(&letters, "kept").unwrap()).unwrap();
     assert_eq!(letter.contents[0].text, Some(kept));
-    assert_eq!(letters.ids().unwrap().len(), 1);
+    let letter = letters.read(&find_id(&letters, "erased").unwrap()).unwrap();
+    assert_eq!(letter.contents, []);
     for decision in ["kept", "recorded", "erased"] {
         assert_eq!(ledger.records(decision).await.len(), 1, "{decision}");
     }

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from candor._candor import Recorded
+from candor._values import invalid
 from candor._warnings import warn
 from candor.errors import IncompleteErasure
 
@@ -149,7 +150,9 @@ def to_preview(result: tuple[Any, ...]) -> ErasurePreview:
 def to_review(include: Candidates, exclude: Candidates) -> tuple[list[int], list[int]]:
     """Returns the entries by which the native module names the candidates."""
 
-    def entries(candidates: Candidates) -> list[int]:
+    def entries(candidates: Candidates, name: str) -> list[int]:
+        if isinstance(candidates, str):
+            raise invalid(name, "expected candidates, such as those of `preview_erasure`")
         return [item.entry if isinstance(item, Candidate) else item for item in candidates]
 
-    return entries(include), entries(exclude)
+    return entries(include, "include"), entries(exclude, "exclude")

@@ -86,6 +86,7 @@ impl Walk<'_> {
         records.retain(|record| {
             !record.is_a(RecordKind::Hold) && !self.taken.contains(&record.entry.seq)
         });
+        self.scope.has_doubtful |= !records.is_empty();
         self.reach(trail, Link::of_candidate(reason), &records, Some(reason));
     }
 }

@@ -1,6 +1,7 @@
-//! The mock cluster's record services, which search by one decision, trace or person.
+//! The mock cluster's record services, which search by one decision, trace, person or kind.
 
 use candor_ledger::entry::Body;
+use candor_ledger::internal::search_names;
 use candor_ledger::rules::{self, Index};
 use candor_proto::record_v1 as wire;
 use candor_proto::record_v1::read_service_server::ReadService;
@@ -25,6 +26,7 @@ impl RecordService for Node {
             _ if !rpc.person.is_empty() => None,
             (false, true) => Some((Index::Decision, rpc.decision)),
             (true, false) => Some((Index::Trace, rpc.trace_id)),
+            (true, true) if !rpc.kind.is_empty() => Some((Index::Kind, rpc.kind.clone())),
             _ => None,
         };
         let name = name.ok_or_else(|| Status::unimplemented("the mock has no such search"))?;
@@ -36,7 +38,8 @@ impl RecordService for Node {
             let has_kind = matches!(&entry.body, Body::RecordAdd(add) if add.kind == rpc.kind);
             entry.tenant == TENANT
                 && (has_kind || rpc.kind.is_empty())
-                && rules::names(&entry).contains(&name)
+                && (rules::names(&entry).contains(&name)
+                    || (name.0 == Index::Trace && search_names::of(&entry).contains(&name.1)))
         });
         Ok(Response::new(wire::FindResponse {
             entries: found.map(|seq| cluster.proof(seq, size)).collect(),

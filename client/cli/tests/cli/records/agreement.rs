@@ -33,11 +33,11 @@ const SPELLINGS: [[&str; 3]; 4] = [
     ],
     [
         "Zo\u{eb} M\u{fc}ller",
-        "zoe\u{308} mu\u{308}ller",
-        "\u{feff}ZO\u{cb} M\u{dc}LLER",
+        "Zoe\u{308} Mu\u{308}ller",
+        "\u{feff}Zo\u{eb} M\u{fc}ller",
     ],
     ["58213", " 58213", "58213\t"],
-    ["a%20b/c", "A%20B/C", "a%20b/c "],
+    ["a%20b/c", " a%20b/c", "a%20b/c "],
 ];
 
 #[derive(Clone, Copy, Debug)]

@@ -72,15 +72,15 @@ async fn after_two_rotations_one_erasure_reaches_the_contents_under_all_three_ke
     assert_contains(&run(root, import), &["1 added"]);
 
     let first = snapshot(root, "first");
-    let mut records = vec![add(&first, "1", &["Ann"]).await.unwrap()];
+    let mut records = vec![add(&first, "1", &["Ann@a.se"]).await.unwrap()];
     run(root, "ops keys tenant rotate --config ring.toml");
     let second = snapshot(root, "second");
-    records.push(add(&second, "2", &["bob", " ANN"]).await.unwrap());
+    records.push(add(&second, "2", &["bob@a.se", " ANN@a.se"]).await.unwrap());
     run(root, "ops keys tenant rotate --config ring.toml");
     let third = client(root, "ring");
-    records.push(add(&third, "3", &["ann"]).await.unwrap());
+    records.push(add(&third, "3", &["ann@a.se"]).await.unwrap());
 
-    let other = add(&third, "4", &["bob"]).await.unwrap();
+    let other = add(&third, "4", &["bob@a.se"]).await.unwrap();
     for (record, writer) in records.iter().zip([&first, &second, &third]) {
         assert_eq!(tenant::key_id(&record.entry), Some(&*key_id(writer)));
         assert!(is_readable(&third, record).await);
@@ -91,28 +91,28 @@ async fn after_two_rotations_one_erasure_reaches_the_contents_under_all_three_ke
     };
     let mut fields = stored.record.clone();
     assert!(fields.remove("candor_commitment").is_some());
-    assert_eq!(third.ledger_fields(&record("4", &["Bob"])), fields);
+    assert_eq!(third.ledger_fields(&record("4", &["Bob@a.se"])), fields);
     let is_first = |person| third.is_recorded_in(&record("1", &[person]), &records[0].entry);
-    assert!(is_first("ann") && !is_first("bob"));
+    assert!(is_first("ann@a.se") && !is_first("bob@a.se"));
     assert_eq!(third.key_ring().unwrap().ids().len(), 3);
     assert_contains(&run(root, import), &["0 added, 1 already"]);
 
     // A client that has run since before the rotations knows that it cannot answer.
-    let error = first.pseudonyms("ann").await.unwrap_err().to_string();
+    let error = first.pseudonyms("ann@a.se").await.unwrap_err().to_string();
     assert_contains(&error, &[&key_id(&second), &key_id(&third)]);
     run(
         root,
         "ops keys tenant auditor --config ring.toml --out au.key",
     );
     configure(root, "au");
-    let find = "record find --person ann --config au.toml";
+    let find = "record find --person ann@a.se --config au.toml";
     assert_contains(&run(root, find), &["3 found"]);
 
     let auditor = client(root, "au");
     assert!(!is_readable(&auditor, &other).await);
     assert_contains(&add(&auditor, "5", &[]).await.unwrap_err(), &["auditor"]);
 
-    let erased = run(root, &format!("{ERASE} aNN --config ring.toml"));
+    let erased = run(root, &format!("{ERASE} aNN@a.se --config ring.toml"));
     assert!(!erased.contains("not covered"), "{erased}");
     for record in &records {
         assert!(!is_readable(&third, record).await, "{erased}");
@@ -123,7 +123,7 @@ async fn after_two_rotations_one_erasure_reaches_the_contents_under_all_three_ke
     // The request also reaches what waits at a gateway that has only the oldest key.
     let mut guard = ErasureGuard::new(first.clone());
     guard.refresh(Micros(0)).await.unwrap();
-    for (person, is_erased) in [("Ann", true), ("bob", false)] {
+    for (person, is_erased) in [("Ann@a.se", true), ("bob@a.se", false)] {
         let waiting = record(person, &["cy", &first.deferred_pseudonym(person)]);
         let waiting = WaitingRecord::new(&waiting, Micros(0));
         let roles = guard.erased_roles(&waiting).await.unwrap();
