@@ -42,7 +42,7 @@ impl Client {
     }
 
     /// Returns the grants and revocations, oldest first.
-    pub(super) async fn role_records(&self) -> Result<Vec<Recorded>, Error> {
+    pub(crate) async fn role_records(&self) -> Result<Vec<Recorded>, Error> {
         let search = Search {
             decision: Some(roles::DECISION.to_owned()),
             kind: Some(roles::KIND.to_owned()),

@@ -87,7 +87,7 @@ impl Client {
     }
 
     /// Reads all contents in a lifecycle that have not been erased. Of a stream it reads the text.
-    pub(super) async fn read_contents(
+    pub(crate) async fn read_contents(
         &self,
         trail: &AuditTrail,
     ) -> Result<BTreeMap<(Seq, String), RecordContent>, Error> {
