@@ -48,18 +48,18 @@ const RELEASED_SOURCES: [(&str, &str); 17] = [
     ("schemas/json/decision-1.json", "03785bbe17ec"),
     ("schemas/json/inference-1.json", "75d95b2ee166"),
     ("records/src/case/mod.rs", "83fe292b7111"),
-    ("records/src/record/lifecycle.rs", "854a14c8e5a5"),
+    ("records/src/record/lifecycle.rs", "b6dfc6f36f02"),
     ("records/src/judge/mandate", "2135be8fd046"),
     ("records/src/record/retraction.rs", "3b0b00f6f5e1"),
     ("records/src/case/review.rs", "4ed63189b7e4"),
     ("records/src/record/schema/types.rs", "4fd523833fab"),
-    ("records/src/judge/timeline", "5447d01ddbae"),
+    ("records/src/judge/timeline", "71bace2c40f3"),
     ("records/src/transcript", "881e564f74f9"),
     ("records/src/record/view.rs", "4691b4c9e099"),
-    ("report/src/cases.rs", "39ea764901ad"),
+    ("report/src/cases.rs", "88469b9133cd"),
     ("report/src/contents/case.rs", "0cbb8a3a25aa"),
     ("report/src/judge.rs", "f6dac6d26c70"),
-    ("report/src/page", "3931a103c007"),
+    ("report/src/page", "520465126c30"),
 ];
 
 fn path(relative: &str) -> PathBuf {

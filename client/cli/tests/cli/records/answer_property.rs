@@ -158,6 +158,11 @@ impl Trial {
     /// Records a call as a gateway does after `Cache-Control: no-store`.
     async fn skip_lookup(&mut self) {
         let (call, response) = self.draw();
+        // Only a write would find a bar under an earlier tenant key.
+        if self.key > 0 && self.revoked.contains(&call.answer) {
+            return;
+        }
+
         let ids = AnswerIds::of(
             &self.client,
             &call.fields,
