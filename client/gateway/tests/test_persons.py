@@ -87,7 +87,7 @@ class Family:
         return {word for word, owner in self.owners.items() if owner == person}
 
     def erase(self, person, places):
-        """Decides as an officer who reads each candidate. Returns the entries that were announced."""
+        """Decides as an officer who reads each candidate. Returns the announced entries."""
         client = self.ledger.client
         candidates = client.preview_erasure(person=person).candidates
         words = self.words_of(person)
@@ -189,7 +189,8 @@ class Persons(WithModel):
 
         url, headers = f"{ledger.url}/v1/chat/completions", {"x-session-id": "chat-2"}
         hit = ledger.http.post(url, json=request | {"user": "bo"}, headers=headers)
-        turn = {"model": "m", "user": "bo", "messages": [*history, {"role": "user", "content": "?"}]}
+        history.append({"role": "user", "content": "Thanks."})
+        turn = {"model": "m", "user": "bo", "messages": history}
         ledger.call("chat/completions", completion("Bye."), json=turn, headers=headers)
 
         other_key = {"authorization": "Bearer invented"}

@@ -13,8 +13,8 @@ class CandorError(Exception):
         fault: The party that has to act: `caller`, `endpoint` (the operator of one node), `log`
             (the operator of the cluster) or `world` (network failures and timeouts).
         request_id: The ID of the request, if its outcome is unknown.
-        erasure: If an erasure is incomplete or failed halfway, the `Erasure` with what it did. It is
-            not pickled, but the message has its summary.
+        erasure: If an erasure is incomplete or failed halfway, the `Erasure` with what it did. It
+            is not pickled, but the message has its summary.
         output: If `get_or_compute` failed after the computation, its output. It is not pickled.
         results: If `add_all` failed, a `Recorded` or a `CandorError` for each record, in order. It
             is not pickled.
