@@ -219,7 +219,7 @@ async fn dead_letters_are_retried_and_erasures_reach_them_and_waiting_records() 
         letters.queued().ids().unwrap().is_empty()
     })
     .await;
-    gateway.until_dead_letters(2).await;
+    gateway.until_dead_letters(3).await;
     assert_eq!(find_id(&letters, "unchanged"), Some(unchanged));
     assert_eq!(
         ledger.records("unchanged").await,
