@@ -31,7 +31,10 @@ const CALLS_SQL: &str = r#"
 
 /// Counts a period's calls that only the cache has recorded. They have no category.
 pub(super) async fn uses(tables: &Tables, scope: &Scope) -> anyhow::Result<Vec<CacheUses>> {
-    let (true, None, Some(period)) = (scope.is_period(), &scope.category, scope.period()) else {
+    if !scope.is_period() || scope.category.is_some() {
+        return Ok(Vec::new());
+    }
+    let Some(period) = scope.period() else {
         return Ok(Vec::new());
     };
 
