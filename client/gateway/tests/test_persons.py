@@ -4,6 +4,7 @@ Each seed is a person, a namesake whose ID differs only in case, and a clerk. Ev
 marker for each person whose data it holds. `SEEDS=1-200` runs more of them.
 """
 
+import csv
 import json
 import random
 import tempfile
@@ -202,6 +203,30 @@ class Persons(WithModel):
         self.assertIn("Another person is named in 4 records", preview)
         ledger.run("erase", fingerprint, *FLAGS)
         self.assertEqual(set().union(*scan(ledger).values()), set())
+
+    def test_a_hold_must_outlive_a_rotation_and_previews_show_the_later_cases_as_held(self):
+        ledger = self.open()
+        family = Family(0, ledger)
+        (first,) = ledger.client.find(decision=family.way_named("anna"))
+        ledger.run("hold", "set", "--person", first.fields["person"], "--approver", "legal")
+        refusal = ledger.attempt("ops", "keys", "tenant", "rotate")
+        self.assertIn("would miss the later cases", refusal.stderr)
+
+        ledger.run("hold", "set", "--person", "anna", "--approver", "legal")
+        ledger.ledger_rotate_tenant_key()
+        later, strangers = family.way_named("anna"), family.way_named("bo")
+        (ledger.folder / "settings.toml").write_text("[[retention.rule]]\nname = 'r'\ndays = 0\n")
+        ledger.run("settings", "set", "settings.toml")
+        due = csv.DictReader(ledger.run("retention", "due", "--output", "csv").splitlines())
+        held_by = {row["decision"]: row["held_by"] for row in due}
+        self.assertEqual((held_by[later], held_by[strangers]), ("legal", ""))
+
+    def test_the_doctor_warns_only_a_tenant_that_folds_every_id(self):
+        ledger = self.open()
+        warning = "folds the letter case"
+        self.assertNotIn(warning, ledger.attempt("doctor").stdout)
+        ledger.run("ops", "keys", "tenant", "set", "--fold-case", "true")
+        self.assertIn(warning, ledger.attempt("doctor").stdout)
 
     def test_retention_refuses_a_rule_that_cannot_apply_and_reaches_dead_letters(self):
         ledger = self.open()
