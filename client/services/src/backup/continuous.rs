@@ -213,13 +213,15 @@ impl Shared {
         let mut reported = Reported::default();
         loop {
             let started = Instant::now();
+            // The first generation may end while this copy fails for the lack of one.
+            let is_before_first_run = self.state.borrow().runs == 0;
             let copy = Box::pin(self.copy(location, &mut writer, &last_audit));
             let copied = timeout(COPY_TIMEOUT, copy).await;
             let copied = copied.context("no response").flatten();
 
             match &copied {
                 // That is the usual start, and no failure yet.
-                Err(error) if error.is::<NeedsGeneration>() && self.state.borrow().runs == 0 => {}
+                Err(error) if error.is::<NeedsGeneration>() && is_before_first_run => {}
                 Err(error) if error.is::<NeedsGeneration>() => {
                     self.generation_wanted.notify_one();
                     self.record(Step::Copy, Some(error));
