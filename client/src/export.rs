@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::contents::{Contents, DisclosedRecord};
 use candor_ledger::entry::{Entry, Subject};
-use candor_ledger::evidence::{EVIDENCE_LEN_MAX, EvidenceFile};
+use candor_ledger::evidence::{Claim, EVIDENCE_LEN_MAX, EvidenceFile};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::packing::{Dependencies, KEY_ROLE};
-use candor_ledger::internal::{ContentsExt as _, FieldErrorExt as _};
+use candor_ledger::internal::{ContentsExt as _, FieldErrorExt as _, parts_digest};
 use candor_macros::compiled_once;
 use candor_proto::ErrorCode;
 use candor_records::case::evidence_set::EvidenceSet;
@@ -16,7 +16,7 @@ use candor_records::record::credentials;
 use candor_records::record::view::Record;
 
 use crate::anchor::AnchorOptions;
-use crate::cache::revoked::{revocation_evidence, revoked_answers};
+use crate::cache::revoked::revocation_evidence;
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::batch_read::{Access, Wanted};
@@ -45,8 +45,9 @@ pub struct ExportedContents {
 
 impl Client {
     /// Returns the evidence of all [cases](Client::cases) that an ID stands for, or that of another
-    /// subject, with what it may lack: the calls of a gateway that is down, or a related case. See [`Client::evidence_with_contents`]
-    /// for `with_contents` and `anchors`.
+    /// subject, with what it may lack: the calls of a gateway that is down, or a related case. The
+    /// ledger gets an entry for each, with which the file proves where it ends. See
+    /// [`Client::evidence_with_contents`] for `with_contents` and `anchors`.
     ///
     /// # Errors
     /// [`Error::SeveralCases`] if the cases may be different people's. See
@@ -68,17 +69,30 @@ impl Client {
 
         let mut cases = cases_to_export(self, Verb::Evidence, &subject).await?;
         gaps.append(&mut cases.left_out);
-        let trails: Vec<_> = cases.further.iter().chain([&cases.first]).collect();
+        let set = self.prove_cases(cases.first, cases.further, with_contents, anchors);
+        Ok((set.await?, gaps))
+    }
+
+    /// Returns the evidence of these cases, and of the revocations of their answers.
+    #[compiled_once]
+    pub(crate) async fn prove_cases(
+        &self,
+        first: AuditTrail,
+        further: Vec<AuditTrail>,
+        with_contents: bool,
+        anchors: Option<&AnchorOptions>,
+    ) -> Result<EvidenceSet, Error> {
+        let trails: Vec<_> = further.iter().chain([&first]).collect();
         let revocations = revocation_evidence(self, &trails, anchors).await?;
-        let mut set = EvidenceSet::from(
-            self.prove_trail(cases.first, with_contents, anchors)
-                .await?,
-        );
-        for trail in cases.further {
-            set.push(self.prove_trail(trail, with_contents, anchors).await?);
+        let parts = parts_of(&trails, &revocations);
+
+        let prove = |trail| self.prove_trail(trail, parts, with_contents, anchors);
+        let mut set = EvidenceSet::from(prove(first).await?);
+        for trail in further {
+            set.push(prove(trail).await?);
         }
         set.extend(revocations);
-        Ok((set, gaps))
+        Ok(set)
     }
 
     /// Returns evidence that also proves the contents of a subject's records, such as prompts and
@@ -106,18 +120,21 @@ impl Client {
 
         self.cases_of(&subject).await?.ensure_single()?;
         let cases = cases_to_export(self, Verb::Evidence, &subject).await?;
-        for other in cases.further {
-            let subject = other.subject;
-            tracing::warn!(%subject, "the evidence lacks reviews or outcomes that `evidence_of` includes");
-        }
         for gap in cases.left_out {
             tracing::warn!("the evidence does not cover {gap}");
         }
-        let entries = cases.first.entries.iter().map(|event| &event.entry);
-        for answer in revoked_answers(self, &entries.collect::<Vec<_>>()).await? {
-            tracing::warn!("{} Only `evidence_of` includes that.", answer.describe());
+
+        // The end names all parts, so a file that lacks one is an extract.
+        let trails: Vec<_> = cases.further.iter().chain([&cases.first]).collect();
+        let revocations = revocation_evidence(self, &trails, None).await?;
+        if trails.len() + revocations.len() > 1 {
+            tracing::warn!(
+                "the file is only an extract: it lacks reviews, outcomes or revocations that \
+                 `evidence_of` includes"
+            );
         }
-        self.prove_trail(cases.first, true, anchors).await
+        let parts = parts_of(&trails, &revocations);
+        self.prove_trail(cases.first, parts, true, anchors).await
     }
 
     /// Like [`Client::literal_subject`], once gateways have recorded the calls that it may be about.
@@ -136,21 +153,29 @@ impl Client {
         Ok((self.literal_subject(text).await?, gaps))
     }
 
-    /// Returns the evidence of one lifecycle.
-    #[compiled_once]
-    pub(crate) async fn prove_trail(
+    /// Returns the evidence of one lifecycle, in a file whose parts have this digest.
+    async fn prove_trail(
         &self,
-        trail: AuditTrail,
+        mut trail: AuditTrail,
+        parts: [u8; 32],
         with_contents: bool,
         anchors: Option<&AnchorOptions>,
     ) -> Result<EvidenceFile, Error> {
-        let mut trail = trail;
+        // A file that is too large must leave no entry.
+        if with_contents {
+            wanted(&trail, |_| true)?;
+        }
+
+        let end = self.record_end(&trail.subject, parts, anchors).await?;
+        if let Some(end) = end {
+            trail = self.lifecycle_up_to(trail.subject, end).await?;
+        }
+
         let mut exported = ExportedContents::default();
-        if with_contents && let Some(first) = self.record_export(&wanted(&trail, |_| true)?).await?
-        {
-            // The file ends with that entry, so that nobody can cut off its last turn unnoticed.
-            trail = self.lifecycle(trail.subject).await?;
-            trail.entries.retain(|event| event.entry.seq <= first);
+        if with_contents && let Some(read) = self.record_export(&wanted(&trail, |_| true)?).await? {
+            if end.is_none() {
+                trail = self.lifecycle_up_to(trail.subject, read).await?;
+            }
             exported = self.fetch_all(&trail, &wanted(&trail, |_| true)?).await?;
         } else if let Some(newest) = trail.entries.last()
             && newest.path.is_none()
@@ -176,6 +201,17 @@ impl Client {
         };
         file.contents = exported.records;
         Ok(file)
+    }
+
+    /// Returns a subject's entries up to one that is sealed.
+    pub(crate) async fn lifecycle_up_to(
+        &self,
+        subject: Subject,
+        last: Seq,
+    ) -> Result<AuditTrail, Error> {
+        let mut trail = self.lifecycle(subject).await?;
+        trail.entries.retain(|event| event.entry.seq <= last);
+        Ok(trail)
     }
 
     /// Fetches the contents of a case's `shown` records, and the bases that they need, which may be
@@ -275,6 +311,18 @@ impl ExportedContents {
             self.records.push(record);
         }
     }
+}
+
+/// Returns the digest of the parts of a file with these cases and revocations.
+fn parts_of(cases: &[&AuditTrail], revocations: &[EvidenceFile]) -> [u8; 32] {
+    let starts = cases.iter().filter_map(|trail| trail.entries.first());
+    let mut parts: BTreeSet<_> = starts.map(|event| event.entry.seq).collect();
+    for claim in revocations.iter().flat_map(|file| &file.evidence.claims) {
+        if let Claim::Entry { seq } = claim {
+            parts.insert(*seq);
+        }
+    }
+    parts_digest(&parts)
 }
 
 /// Lists the readable contents of some records, and their bases.

@@ -11,7 +11,7 @@ use candor_verify::entry::{Body, Entry, Subject};
 use candor_verify::ids::{RequestId, Seq};
 
 use crate::rules::{AddRecord, Operation};
-use candor_verify::internal::{ValueExt as _, is_export};
+use candor_verify::internal::{ValueExt as _, is_end, is_export};
 
 /// The most records that one request names.
 pub const RECORDS_MAX: usize = 1_000;
@@ -96,6 +96,7 @@ pub fn positions(entry: &Entry) -> Vec<Seq> {
 /// Returns the word for the read that an entry records: `viewed`, `exported` or `searched`.
 pub fn how(entry: &Entry) -> Option<&'static str> {
     match &entry.body {
+        _ if is_end(entry) => None,
         Body::RecordRead(_) if is_export(entry) => Some("exported"),
         Body::RecordRead(_) => Some("viewed"),
         _ if positions(entry).is_empty() => None,

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::export::check::Bound;
-use candor_ledger::internal::ReportExt as _;
+use candor_ledger::internal::{ReportExt as _, quoted};
 use candor_ledger::signature::Algorithm;
-use candor_ledger::verify::{Fault, Finding, Report};
+use candor_ledger::time::Micros;
+use candor_ledger::verify::{Fault, Finding, Outcome, Report};
 use candor_report::contents::ContentCounts;
 use candor_runtime::duration;
 use clap::ValueEnum;
@@ -42,6 +43,7 @@ pub(crate) struct VerifyArgs {
     pub(crate) restore_page: Option<PathBuf>,
     pub(crate) checkpoint: Option<PathBuf>,
     pub(crate) archive: Option<PathBuf>,
+    pub(crate) max_unwitnessed: Option<Duration>,
     pub(crate) verdict: VerdictArgs,
     pub(crate) index: Box<IndexArgs>,
 }
@@ -54,6 +56,14 @@ impl VerifyArgs {
     /// Whether no flag asks for more than the operator's word that a list is complete.
     pub(crate) fn allows_unchecked(&self) -> bool {
         !self.requires(Requirement::Complete) && self.index.replay.is_none()
+    }
+
+    /// Returns the requirements that the verdict on a ledger or a single claim does not know.
+    pub(crate) fn demands(&self) -> Demands<'_> {
+        Demands {
+            origin: self.origin.as_deref(),
+            is_dated: self.requires(Requirement::Dated),
+        }
     }
 
     /// Applies `--require dated`.
@@ -80,15 +90,59 @@ impl VerifyArgs {
     }
 }
 
+/// `--origin` and `--require dated`.
+#[derive(Default)]
+pub(crate) struct Demands<'a> {
+    origin: Option<&'a str>,
+    is_dated: bool,
+}
+
+impl Demands<'_> {
+    /// Returns the findings for a file of the log `origin`.
+    pub(crate) fn unmet(&self, origin: Option<&str>, outside: &OutsideReport) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        if let Some(wanted) = self.origin.filter(|wanted| Some(*wanted) != origin) {
+            let problem = "this is not the ledger that you requested";
+            let finding = Finding::new(Fault::OtherQuestion, "other-origin", "origin", problem);
+            findings.push(finding.diff(quoted(wanted), quoted(origin.unwrap_or_default())));
+        }
+        if self.is_dated {
+            findings.extend(find_undated(outside));
+        }
+        findings
+    }
+}
+
+/// Adds requirements that are not met. They override success, but not a more severe outcome.
+pub(crate) fn add_unmet(
+    unmet: impl IntoIterator<Item = Finding>,
+    findings: &mut Vec<Finding>,
+    outcome: &mut Outcome,
+) {
+    if *outcome == Outcome::Tampered {
+        return;
+    }
+    for finding in unmet {
+        findings.push(finding);
+        if *outcome == Outcome::Proved {
+            *outcome = Outcome::PolicyNotMet;
+        }
+    }
+}
+
 /// Options that apply to the verdict on any file.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub(crate) struct VerdictArgs {
     /// Reject a file that is older than this, such as `1h` or `7d`, or is dated in the future.
     ///
-    /// If witnesses of your policy cosigned the file, its age counts from their time or the
-    /// ledger's, whichever is earlier. Otherwise it is the operator's word.
+    /// The age is that of the newest entry that the file accounts for, so a renewal does not change
+    /// it. Unless witnesses of your policy signed the file, that time is the operator's word.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     pub(crate) max_age: Option<Duration>,
+
+    /// `--until`, for the kinds of files that do not apply it themselves.
+    #[arg(skip)]
+    pub(crate) until: Option<Micros>,
 
     /// Print every check, key, finding, limit and text, instead of a few lines.
     #[arg(long, short = 'v')]
@@ -101,9 +155,10 @@ pub(crate) enum Requirement {
     Complete,
     /// Every content of the records, such as a prompt, is proved or was erased.
     Contents,
-    /// It is a report that the ledger has recorded, so nothing in it was changed since.
+    /// It is a report that the ledger has recorded. This refuses those of 0.4.0 and earlier.
     Issued,
-    /// A witness or a time-stamp authority of your policy has dated all of its entries.
+    /// A witness or a time-stamp authority of your policy has dated all of its entries. The verdict
+    /// says how long after their events that was.
     Dated,
 }
 
@@ -205,9 +260,9 @@ pub struct LedgerArgs {
     #[arg(long, value_name = "DIR|BUCKET")]
     pub(crate) archive: Option<PathBuf>,
 
-    /// A checkpoint file that you saved earlier. The ledger must be consistent with it.
+    /// A checkpoint file that you saved earlier (repeatable). The ledger must be consistent with it.
     #[arg(long, value_name = "OLD_CHECKPOINT")]
-    pub(crate) since: Option<PathBuf>,
+    pub(crate) since: Vec<PathBuf>,
 
     /// A head that witnesses cosigned, or a directory of `*.head` files (repeatable). The ledger
     /// must be consistent with each. The heads that the ledger stores count too, but only one that
@@ -216,7 +271,7 @@ pub struct LedgerArgs {
     pub(crate) heads: Vec<PathBuf>,
 
     /// With a `witnessed` policy: accept entries that are not witnessed yet, if they span at most
-    /// this much ledger time, such as `5m`. A ledger that is in use always has some.
+    /// this much ledger time. A ledger that is in use always has some. Default: `5m`.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     pub(crate) max_unwitnessed: Option<Duration>,
 
@@ -230,7 +285,7 @@ pub struct LedgerArgs {
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     pub(crate) max_age: Option<Duration>,
 
-    /// Print every check, key, finding and limit, instead of at most eight lines.
+    /// Print every check, key, finding and limit, instead of a few lines.
     #[arg(long, short = 'v')]
     pub(crate) verbose: bool,
 

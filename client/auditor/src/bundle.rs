@@ -78,7 +78,10 @@ pub(crate) fn run(
     let grave: Vec<_> = findings
         .filter(|finding| finding.fault >= Fault::NotUnderstood)
         .collect();
-    if matches!(grave.as_slice(), [only] if only.code == "text-changed") {
+    // Without its receipt, the data may be as edited as the page.
+    let mut codes = verified.report.findings.iter().map(|finding| finding.code);
+    let has_intact_data = codes.all(|code| code != "not-issued");
+    if has_intact_data && matches!(grave.as_slice(), [only] if only.code == "text-changed") {
         summary.no_answer = "None: do not rely on this page. Its data is intact, so `--restore-page \
              FILE` writes the page that belongs to it: verify and read that";
         if let Some(path) = &args.restore_page {

@@ -34,8 +34,8 @@ pub enum SharedCommand {
 ///
 /// The kind of file is recognised by its content: a receipt, a tlog-proof, an evidence file, a
 /// timeline page, a complete answer, a report, a checkpoint, a witnessed head, a time-stamp token, a
-/// feed or a proof of misbehaviour. A directory may be an export, a ledger or a set of daily anchors.
-/// The verdict is that of `candor verify`.
+/// feed or a proof of misbehaviour. A directory may be an export, a backup, a ledger or a set of
+/// daily anchors. The verdict is that of `candor verify`.
 ///
 /// Keys in the file are never trusted. Pass --subject, --tenant and --origin to reject a file that
 /// is authentic but not the one you requested. Without them the file chooses the question, and the

@@ -426,3 +426,9 @@ impl DerivedFile {
         Some((self.name, difference))
     }
 }
+
+/// Returns whether a directory is a backup, which has a folder `entries` as a ledger does.
+pub(crate) fn is_backup(dir: &Path) -> bool {
+    let names = ["manifest", "manifest.unfinished", "manifests"];
+    names.iter().any(|name| dir.join(name).exists())
+}

@@ -18,6 +18,8 @@ use candor_ledger::receipt::{RECEIPT_LEN_MAX, Receipt};
 use candor_ledger::text::{self, TextError};
 use candor_ledger::verify::{Fault, Finding, Outcome, Verdict};
 
+use candor_report::Lateness;
+
 use crate::args::{ExportArgs, Output, Requirement, find_undated};
 use crate::directory::{LineReader, LineStatus};
 use crate::progress::Progress;
@@ -35,12 +37,13 @@ pub(crate) struct CheckedExport {
     /// The digest of `export.json`, in hex.
     pub(crate) id: String,
     pub(crate) trust: TrustSummary,
+    pub(crate) lateness: Lateness,
 }
 
 impl CheckedExport {
     /// Renders the verdict as text.
     pub(crate) fn to_text(&self, args: &ExportArgs) -> String {
-        let summary = summary::for_export(&self.report, &self.outside, args);
+        let summary = summary::for_export(&self.report, &self.outside, args, self.lateness);
         let details = || report::export_details(&self.report, &self.outside, &self.id, &self.trust);
         args.verdict.text(&summary, details)
     }
@@ -52,8 +55,9 @@ pub(crate) fn run(args: &ExportArgs, output: Output) -> CommandResult {
         outside,
         id,
         trust,
+        lateness,
     } = check(args, &mut |_| ())?;
-    let summary = summary::for_export(&report, &outside, args);
+    let summary = summary::for_export(&report, &outside, args, lateness);
     let details = || report::export_details(&report, &outside, &id, &trust);
     let json = || report::export_json(&report, &outside, &id, &trust);
     Ok(args.verdict.print(&summary, output, details, json))
@@ -99,7 +103,11 @@ pub(crate) fn check(
     }
 
     remark_on_unknown_files(&args.dir, &mut check)?;
-    read_lines(&args.dir.join(ENTRIES_FILE), &mut check, on_line)?;
+    let mut lateness = Lateness::default();
+    read_lines(&args.dir.join(ENTRIES_FILE), &mut check, &mut |line| {
+        lateness.add_line(line);
+        on_line(line);
+    })?;
     let (mut report, outside) = check.finish_with_outside(&expectations(args));
     if args.require.contains(&Requirement::Contents) {
         return Err(ReadError::new(
@@ -131,6 +139,7 @@ pub(crate) fn check(
         outside,
         id: hex::encode(sha3_256(&description)),
         trust,
+        lateness,
     })
 }
 

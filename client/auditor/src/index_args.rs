@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 #[cfg(feature = "online")]
 use candor_client::KeyRing;
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::Subject;
+use candor_ledger::entry::{Model, Subject};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::index::{ExpectedIndex, ExpectedPerson, Name};
 use candor_ledger::internal::{TaggedDigestExt as _, quoted};
@@ -15,11 +15,9 @@ use candor_report::summary::StatedQuestion;
 
 use crate::read::ReadError;
 
-/// Options for a file from `candor record find --evidence`.
+/// The flags that say what a file must cover, and who checks that nothing is missing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
-#[command(
-    next_help_heading = "Complete answers (reports, and files from `candor record find --evidence`)"
-)]
+#[command(next_help_heading = "What the file must cover")]
 pub(crate) struct IndexArgs {
     /// Reject a file about any other person. If the tenant has used tenant keys, also pass those,
     /// or --pseudonym in place of one.
@@ -66,9 +64,9 @@ pub(crate) struct IndexArgs {
     #[arg(long, value_name = "ID")]
     trace: Option<String>,
 
-    /// Reject a file whose index does not reach past this UTC time. A date includes the whole day.
+    /// Reject a file that does not reach past this UTC time. A date includes the whole day.
     #[arg(long, value_name = "TIME", value_parser = Micros::parse_typed_end)]
-    until: Option<Micros>,
+    pub(crate) until: Option<Micros>,
 
     /// Accept a file that accounts for only a part of the ledger.
     #[arg(long, conflicts_with = "until")]
@@ -79,9 +77,9 @@ pub(crate) struct IndexArgs {
     #[arg(long, value_name = "DIR|URL")]
     pub(crate) replay: Option<PathBuf>,
 
-    /// For --replay, with a `checker` in your policy: take the operator's word for expiries that no
+    /// For a ledger or --replay, with a `checker` in your policy: take the operator's word for expiries that no
     /// checker saw, if they took effect before this entry.
-    #[arg(long, value_name = "SEQ", requires = "replay")]
+    #[arg(long, value_name = "SEQ")]
     pub(crate) accept_expiries_before: Option<u64>,
 
     /// For a URL in --replay: a file containing a token with the `audit-all` right.
@@ -96,15 +94,32 @@ pub(crate) struct IndexArgs {
 }
 
 impl IndexArgs {
-    /// Fails if any of these flags is set. Ignoring one would let ordinary evidence pass for a
-    /// complete answer.
-    pub(crate) fn require_unused(&self, file: &Path) -> Result<(), ReadError> {
-        if *self == Self::default() || *self == self.for_request() {
-            return Ok(());
+    /// For a file that is no complete answer or report: removes `--decision`, `--fingerprint` or a
+    /// model's version, and returns the subject that it names.
+    pub(crate) fn take_subjects(&mut self) -> Vec<String> {
+        let mut subjects = Vec::new();
+        let decision = self.decision.take();
+        subjects.extend(decision.map(|id| Subject::Decision(id).to_string()));
+        subjects.extend(self.fingerprint.take().map(|found| found.to_string()));
+        if let Some(version) = self.model_version.take() {
+            let name = self.model.take().unwrap_or_default();
+            subjects.push(Subject::Model(Model { name, version }).to_string());
         }
-        let problem = "your flags ask for a complete answer, but this file is not from `candor \
-             record find --evidence`; to check the subject of other evidence, pass --subject";
-        Err(ReadError::new(file, problem))
+        subjects
+    }
+
+    /// Returns the first flag that only a complete answer or a report can meet. Ignoring it would let
+    /// any other file pass for one.
+    pub(crate) fn flag_for_complete_answers(&self) -> Option<&'static str> {
+        let flags = [
+            ("--person", self.person.is_some()),
+            ("--pseudonym", self.pseudonym.is_some()),
+            ("--model", self.model.is_some()),
+            ("--trace", self.trace.is_some()),
+            ("--replay", self.replay.is_some()),
+        ];
+        let (flag, _) = flags.into_iter().find(|(_, is_set)| *is_set)?;
+        Some(flag)
     }
 
     /// Returns the auditor's question in the words that they typed.
@@ -216,16 +231,6 @@ impl IndexArgs {
     /// Returns the file of `--request`.
     pub(crate) fn request(&self) -> Option<&Path> {
         self.request.as_deref()
-    }
-
-    /// Returns only the flags that go with `--request`.
-    fn for_request(&self) -> Self {
-        Self {
-            request: self.request.clone(),
-            #[cfg(feature = "online")]
-            tenant_key: self.tenant_key.clone(),
-            ..Self::default()
-        }
     }
 }
 

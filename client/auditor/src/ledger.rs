@@ -21,10 +21,10 @@ use candor_runtime::now;
 
 use crate::CommandResult;
 use crate::archive::Archive;
-use crate::args::{LedgerArgs, Output, VerdictArgs};
+use crate::args::{Demands, LedgerArgs, Output, VerdictArgs, add_unmet};
 use crate::directory::{
-    DerivedFile, Difference, LedgerDir, checkpoint_file, entry_file, offsets_file, open_lines,
-    tree_file,
+    DerivedFile, Difference, LedgerDir, checkpoint_file, entry_file, is_backup, offsets_file,
+    open_lines, tree_file,
 };
 use crate::entries::{Chunk, End, Entries, Next, Opener};
 use crate::expiry::{self, ExpiryAudit};
@@ -48,24 +48,31 @@ use candor_client::{TlsFiles, tls_from_environment};
 #[cfg(feature = "online")]
 const TOKEN_LEN_MAX: usize = 1_024;
 
+/// Witnesses sign about once a minute, so a ledger in use always has an end that they have not seen.
+pub(crate) const USUAL_UNWITNESSED_MS: u64 = 5 * 60_000;
+
 pub(crate) fn run(args: &LedgerArgs, output: Output) -> CommandResult {
     let verdict = VerdictArgs {
         // `run_with` applies this command's own `--max-age` through the replay.
-        max_age: None,
         verbose: args.verbose,
+        ..VerdictArgs::default()
     };
-    run_with(args, verdict, output)
+    run_with(args, verdict, &Demands::default(), output)
 }
 
 /// Audits a ledger, and treats its verdict like that on a file.
-pub(crate) fn run_with(args: &LedgerArgs, verdict: VerdictArgs, output: Output) -> CommandResult {
+pub(crate) fn run_with(
+    args: &LedgerArgs,
+    verdict: VerdictArgs,
+    demands: &Demands<'_>,
+    output: Output,
+) -> CommandResult {
     let (policy, trust) = TrustSummary::read(&args.trust)?;
-    let since = args.since.as_deref().map(saved_heads::read_note);
-    let since = since.transpose()?;
+    let since = saved_heads::options(&args.since)?.since;
 
     let mut expiries = ExpiryAudit::default();
     let (audit, index, records) = loop {
-        let mut replay = start_replay(args, &policy, since.as_ref())?;
+        let mut replay = start_replay(args, &policy, &since)?;
         let index = Recomputation::attach(&mut replay, args.skip_index);
         let mut records = Records::new(output);
         let anchors = args.anchors.load(&mut replay, now())?;
@@ -84,6 +91,8 @@ pub(crate) fn run_with(args: &LedgerArgs, verdict: VerdictArgs, output: Output) 
         compared,
     } = audit;
     report.caveats.extend(index.caveat());
+    let unmet = demands.unmet(report.origin.as_deref(), &outside);
+    add_unmet(unmet, &mut report.findings, &mut report.outcome);
 
     // The `--max-age` of this command goes by the ledger's clock, so the age must too.
     let witnesses = if args.max_age.is_some() {
@@ -116,11 +125,11 @@ pub(crate) fn run_with(args: &LedgerArgs, verdict: VerdictArgs, output: Output) 
     Ok(verdict.print(&summary, output, details, json))
 }
 
-/// Prepares a replay with the auditor's options. `since` is the note of `--since`, after its name.
+/// Prepares a replay with the auditor's options. `since` has the notes of `--since`, after their names.
 fn start_replay<'p>(
     args: &LedgerArgs,
     policy: &'p Policy,
-    since: Option<&(String, Vec<u8>)>,
+    since: &[(String, Vec<u8>)],
 ) -> Result<Replay<'p>, ReadError> {
     let mode = if args.no_fast_path {
         Mode::Plain
@@ -129,14 +138,12 @@ fn start_replay<'p>(
     };
 
     let mut replay = Replay::with_mode(policy, mode);
-    if let Some((place, note)) = since {
+    for (place, note) in since {
         replay.since(place, note);
     }
 
     saved_heads::push_heads(&args.heads, &mut replay)?;
-    if let Some(tail) = args.max_unwitnessed {
-        replay.allow_unwitnessed(u64::try_from(tail.as_millis()).unwrap_or(u64::MAX));
-    }
+    replay.allow_unwitnessed(unwitnessed_ms(args.max_unwitnessed));
     if let Some(size) = args.accept_expiries_before {
         replay.accept_expiries_before(TreeSize(size));
     }
@@ -145,6 +152,13 @@ fn start_replay<'p>(
         replay.require_sealed_until(now().plus_millis(FUTURE_TOLERANCE_MS));
     }
     Ok(replay)
+}
+
+/// Returns the end that a ledger may have without its witnesses, by `--max-unwitnessed`.
+pub(crate) fn unwitnessed_ms(flag: Option<Duration>) -> u64 {
+    flag.map_or(USUAL_UNWITNESSED_MS, |tail| {
+        u64::try_from(tail.as_millis()).unwrap_or(u64::MAX)
+    })
 }
 
 /// Returns the local time minus `age`.
@@ -252,6 +266,11 @@ fn audit_directory(
     records: &mut Records,
     expiries: &mut ExpiryAudit,
 ) -> AuditResult {
+    if is_backup(&args.dir) {
+        let problem = "this is a backup: check it with `verify`";
+        return Err(ReadError::new(&args.dir, problem));
+    }
+
     let folder = LedgerDir::open(&args.dir)?;
     if let Some(verify) = TIMESTAMP_VERIFIER {
         let mut values = AnchorValues::beside(&folder.path(""));

@@ -8,6 +8,9 @@ use std::process::ExitCode;
 pub mod anchors;
 mod archive;
 mod args;
+#[cfg(feature = "backups")]
+#[doc(hidden)]
+pub mod backup;
 mod bundle;
 mod command;
 mod complete;
@@ -51,8 +54,6 @@ pub use candor_report::{
 };
 pub use command::{Command, SharedCommand};
 use read::ReadError;
-#[cfg(feature = "watch")]
-pub use watch::disk_rules::DiskRules;
 // For its fuzz target.
 #[cfg(feature = "watch")]
 pub use watch::witness::parse_request as parse_witness_request;
@@ -69,7 +70,7 @@ pub const WITNESS_STUCK_PREFIX: &str = "stuck: ";
 /// Runs a check, prints its report, and returns the exit status that the help text lists.
 pub fn run(command: &Command, output: Output) -> ExitCode {
     match command {
-        Command::Verify(verify) => exit_code(file::verify(verify.file.clone(), None, output)),
+        Command::Verify(verify) => exit_code(file::verify(verify.file.clone(), output)),
         Command::Shared(command) => run_shared(command, output),
     }
 }

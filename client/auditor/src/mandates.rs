@@ -58,6 +58,7 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
         outside,
         id,
         trust,
+        ..
     } = checked;
     let is_proved = export.outcome.exit_code() == 0;
     if !is_proved {

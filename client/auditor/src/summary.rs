@@ -7,27 +7,25 @@ use candor_ledger::internal::quoted;
 use candor_ledger::replay::LedgerReport;
 use candor_ledger::verify::{Finding, Outcome};
 use candor_records::judge::timeline::seconds;
-use candor_report::Ending;
-use candor_report::summary::{Age, Basis, StatedQuestion, Summary};
+use candor_report::summary::{Age, Basis, LINE_CHARS_MAX, StatedQuestion, Summary};
+use candor_report::{Ending, Lateness};
 use candor_runtime::now;
 use serde_json::{Value, json};
 
-use crate::args::{ExportArgs, Output, VerdictArgs};
+use crate::args::{ExportArgs, Output, VerdictArgs, add_unmet};
 use crate::report::TextReport;
 use crate::{expiry, read, texts};
 
+/// Whether the rules were kept, after a replay.
+pub(crate) const LEDGER_RULES: &str =
+    "Yes, the ledger's own. Whether its cases kept theirs takes a report";
+
 impl VerdictArgs {
-    /// Applies `--max-age`. It overrides success, but not a more severe outcome.
+    /// Applies `--max-age` and `--until`.
     pub(crate) fn require_age(self, age: &Age, findings: &mut Vec<Finding>, outcome: &mut Outcome) {
-        if *outcome != Outcome::Tampered
-            && let Some(max_age) = self.max_age
-            && let Some(finding) = age.require(max_age, now())
-        {
-            findings.push(finding);
-            if *outcome == Outcome::Proved {
-                *outcome = Outcome::PolicyNotMet;
-            }
-        }
+        let too_old = self.max_age.and_then(|max_age| age.require(max_age, now()));
+        let too_early = self.until.and_then(|until| age.require_after(until));
+        add_unmet(too_old.into_iter().chain(too_early), findings, outcome);
     }
 
     /// Prints a verdict, and returns its exit status.
@@ -74,7 +72,10 @@ impl VerdictArgs {
             page.list("warning", &summary.all_warnings());
         } else {
             for (label, text) in summary.lines(now(), "--verbose") {
-                page.line(label, text);
+                let labels = std::iter::once(label).chain(std::iter::repeat(""));
+                for (label, part) in labels.zip(texts::wrap(&text, LINE_CHARS_MAX, 0)) {
+                    page.line(label, part.trim_end());
+                }
             }
         }
 
@@ -98,6 +99,7 @@ pub(crate) fn add_to_json(mut report: Value, summary: &Summary) -> Value {
             "endings".to_owned(),
             summary.endings().iter().map(Ending::to_json).collect(),
         );
+        report.insert("extract".to_owned(), summary.is_extract.into());
         report.insert("answer".to_owned(), summary.full_answer().into());
         let causes = if summary.outcome == Outcome::Proved {
             &[]
@@ -128,6 +130,7 @@ pub(crate) fn for_export(
     report: &ExportReport,
     outside: &OutsideReport,
     args: &ExportArgs,
+    lateness: Lateness,
 ) -> Summary {
     let bound = |word: &str, bound: Option<Bound>| match bound {
         Some(Bound::Seq(seq)) => format!(" {word} entry {seq}"),
@@ -160,7 +163,7 @@ pub(crate) fn for_export(
 
     let remarks = (&*report.findings, &*report.caveats);
     let notes = report.checkpoint.as_slice();
-    let basis = Basis::new(report.outcome, remarks, notes, outside);
+    let basis = Basis::new(report.outcome, remarks, notes, outside).with_lateness(lateness);
     let mut summary = Summary::new(question, answer, export_age(report, outside), basis);
     summary.unstated = query.warning(&report.tenant);
     if report.hidden > 0 && report.tenant.is_empty() {
@@ -193,6 +196,7 @@ pub(crate) fn for_ledger(
     let remarks = (&*report.findings, &*report.caveats);
     let basis = Basis::new(report.outcome, remarks, report.newest.as_slice(), outside);
     let mut summary = Summary::new(question, answer, age, basis);
+    LEDGER_RULES.clone_into(&mut summary.rules);
     summary.limit(if outside.known.is_empty() {
         "later entries, if this is an old copy (pass --since)"
     } else {

@@ -24,7 +24,7 @@ pub(crate) fn write(page: &mut TextReport, contents: &ShownContents) {
         };
         // A label can have a caller's words too, such as the name of a tool.
         let heading = format!("entry {}, {}", text.entry, visible(&text.label));
-        let mut heading = wrap(&heading, WIDTH).into_iter();
+        let mut heading = wrap(&heading, WIDTH, usize::MAX).into_iter();
         page.gap();
         page.line(state, heading.next().unwrap_or_default());
         for part in heading {
@@ -32,7 +32,7 @@ pub(crate) fn write(page: &mut TextReport, contents: &ShownContents) {
         }
 
         for line in text.visible_lines() {
-            for part in wrap(&line, WIDTH) {
+            for part in wrap(&line, WIDTH, usize::MAX) {
                 page.line("", format_args!("| {part}"));
             }
         }
@@ -40,8 +40,9 @@ pub(crate) fn write(page: &mut TextReport, contents: &ShownContents) {
 }
 
 /// Breaks a line so that no part takes more than `width` columns, after a space if it has one.
-/// Only a long word of ASCII, such as a digest, stays whole: without spaces it imitates no verdict.
-fn wrap(line: &str, width: usize) -> Vec<&str> {
+/// Only a long word of ASCII, such as a digest, may go on for up to `overhang` columns: without
+/// spaces it imitates no verdict.
+pub(crate) fn wrap(line: &str, width: usize, overhang: usize) -> Vec<&str> {
     let mut parts = Vec::new();
     let mut rest = line;
     loop {
@@ -61,7 +62,11 @@ fn wrap(line: &str, width: usize) -> Vec<&str> {
         };
 
         let (fitting, beyond) = rest.split_at(end);
-        let word = beyond.bytes().take_while(u8::is_ascii_graphic).count();
+        let word = beyond
+            .bytes()
+            .take_while(u8::is_ascii_graphic)
+            .take(overhang)
+            .count();
         let (part, later) = rest.split_at(fitting.rfind(' ').map_or(end + word, |space| space + 1));
         parts.push(part);
         if later.is_empty() {
@@ -79,7 +84,7 @@ mod tests {
     fn no_padding_pushes_a_text_past_the_end_of_its_line() {
         for (padding, columns) in [(" ", 1), ("é", 1), ("語", 2), ("\t", 8)] {
             let line = format!("Hi{}proved        entry 14, Assistant", padding.repeat(200));
-            let parts = wrap(&line, WIDTH);
+            let parts = wrap(&line, WIDTH, usize::MAX);
             assert_eq!(parts.concat(), line);
             for part in parts {
                 assert!(

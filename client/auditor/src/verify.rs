@@ -3,9 +3,10 @@
 use candor_ledger::entry::Entry;
 use candor_ledger::evidence::{Evidence, EvidenceFile};
 use candor_ledger::index::is_index_evidence;
+use candor_ledger::internal::ReportExt as _;
 use candor_ledger::policy::Policy;
-use candor_ledger::verify::{ExpectedEvidence, Outcome};
-use candor_report::summary::{Age, StatedQuestion, Summary};
+use candor_ledger::verify::{ExpectedEvidence, Fault, Finding, Outcome};
+use candor_report::summary::{StatedQuestion, Summary};
 use candor_report::{EvidenceSet, VerifiedEvidence};
 
 use crate::CommandResult;
@@ -116,9 +117,18 @@ impl CheckedEvidence {
         let report = &mut verified.report;
         args.require_report(report);
         args.require_dated(&verified.outside, report);
-        let age = Age::of_checkpoint(&report.notes, &verified.outside);
         args.verdict
-            .require_age(&age, &mut report.findings, &mut report.outcome);
+            .require_age(&verified.age, &mut report.findings, &mut report.outcome);
+        if verified.is_extract && args.verdict.until.is_some() {
+            let problem = "an extract does not account for all entries up to any time";
+            let fault = Fault::OtherQuestion;
+            report.add_unmet(Finding::new(
+                fault,
+                "range-not-covered",
+                "the file",
+                problem,
+            ));
+        }
 
         let mut confirmed = None;
         if let Some(path) = args.index.request() {

@@ -5,7 +5,6 @@ use std::process::ExitCode;
 use candor_audit::file::FileArgs;
 use clap::Args;
 
-use crate::common::backups;
 use crate::common::output::Output;
 
 /// Verify any file that Candor hands out, offline and with public keys alone.
@@ -15,7 +14,8 @@ use crate::common::output::Output;
 /// feed or a proof of misbehaviour. A directory may be an export, a backup, a ledger or a set of
 /// daily anchors.
 ///
-/// The verdict has at most eight lines; --verbose prints every check.
+/// The first three lines say whether the file is genuine, what happened, and whether the rules were
+/// kept. --verbose prints every check.
 ///
 /// Keys in the file are never trusted. Pass --subject, --tenant and --origin to reject a file that
 /// is authentic but not the one you requested. `candor audit` has further options for exports and
@@ -36,5 +36,5 @@ Examples:
 
 /// Runs `candor verify`.
 pub(crate) fn run(args: Arguments, output: Output) -> ExitCode {
-    candor_audit::file::run(args.file, backups::verify, output.into())
+    candor_audit::file::run(args.file, output.into())
 }

@@ -249,9 +249,12 @@ impl DeadLetterManager {
         let rounds = u32::try_from(self.summaries.len() / CHECKS_AT_ONCE).unwrap_or(u32::MAX);
         let next_check = Instant::now() + CHECK_INTERVAL.saturating_mul(rounds.saturating_add(1));
         for (id, summary) in &mut self.summaries {
-            let (Some((record, _)), false) = (&summary.record, summary.is_erased) else {
+            let Some((record, _)) = &summary.record else {
                 continue;
             };
+            if summary.is_erased {
+                continue;
+            }
 
             let mut roles = guard.erased_roles(record).await.map_err(io::Error::other)?;
             if checks < CHECKS_AT_ONCE && summary.next_check <= Instant::now() {

@@ -76,12 +76,16 @@ impl Client {
         }
         let outputs = outputs.into_iter().collect::<Result<Vec<_>, _>>()?;
 
-        // The file ends with that entry, so that nobody can cut off a revocation unnoticed.
-        if let Some(read) = last_read {
+        // A file with outputs that cannot get its end must end with their export.
+        let mut end = self.record_end(&trail.subject, [0; 32], anchors).await?;
+        if end.is_none()
+            && let Some(read) = last_read
+        {
             let deadline = self.inner.deadline(None);
-            let last = self.inner.wait_for_seal(read, None, deadline).await?.seq();
-            trail = self.existing_result_trail(fingerprint).await?;
-            trail.entries.retain(|event| event.entry.seq <= last);
+            end = Some(self.inner.wait_for_seal(read, None, deadline).await?.seq());
+        }
+        if let Some(end) = end {
+            trail = self.lifecycle_up_to(trail.subject, end).await?;
         }
         if is_result_only && let Some(write) = first_write {
             keep_one_result(&mut trail, write);

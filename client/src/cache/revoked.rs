@@ -127,7 +127,7 @@ pub async fn results_of_revocations(
 /// # Errors
 /// See [`Client::anchor_evidence`].
 #[compiled_once]
-pub async fn revocation_evidence(
+pub(crate) async fn revocation_evidence(
     client: &Client,
     cases: &[&AuditTrail],
     anchors: Option<&AnchorOptions>,

@@ -32,40 +32,40 @@ impl JointRecords {
     /// Looks at a record that loses contents. An erasure by ID is taken to be for the first person
     /// of its case, who has another pseudonym under each key.
     pub(super) fn note(&mut self, member: &Member, record: Record<'_>) {
-        let mut persons = tenant::persons(record.entry);
+        let entry = record.entry;
+        let persons = tenant::persons(entry);
         if let Some(first) = persons.first()
             && member.is_target
             && !self.is_by_person
-            && self
-                .keys
-                .insert(tenant::key_id(record.entry).map(str::to_owned))
+            && self.keys.insert(tenant::key_id(entry).map(str::to_owned))
         {
             self.own.insert(first.clone());
         }
 
-        persons.retain(|person| !self.own.contains(person));
         // An officer has said that one of these is a spelling of the person's.
         let spellings = usize::from(member.link == Link::OtherSpelling);
-        let is_own = |token: &str| self.own.iter().any(|own| mentions::token(own) == token);
+        let others = persons.iter().filter(|person| !self.own.contains(*person));
+        if others.count() > spellings || self.mentions_other(member, record) {
+            self.found.insert((entry.subject.clone(), entry.seq));
+        }
+    }
+
+    /// Returns whether a record's input has, or may have, the ID of somebody else.
+    fn mentions_other(&self, member: &Member, record: Record<'_>) -> bool {
         let fields = &record.body.record;
-        let has_many = fields
+        let has_too_many_to_list = fields
             .get(mentions::FIELD)
             .is_some_and(|listed| listed.as_array().is_none());
         let is_batch =
             member.link == Link::Mention && mentions::may_be_batch(&record.body.kind, fields);
-        let mentions_other = self.is_by_person && !mentions::tokens(fields).all(is_own);
-
-        // Without a person, the one ID in an input is taken to be theirs.
-        let may_be_own = usize::from(self.own.is_empty());
-        let mentions_more = !self.is_by_person
-            && mentions::tokens(fields)
-                .filter(|token| !is_own(token))
-                .count()
-                > may_be_own;
-
-        if persons.len() > spellings || mentions_other || mentions_more || has_many || is_batch {
-            let entry = record.entry;
-            self.found.insert((entry.subject.clone(), entry.seq));
+        if has_too_many_to_list || is_batch {
+            return true;
         }
+
+        // In a case without a person, the one ID in an input is taken to be theirs.
+        let may_be_own = usize::from(!self.is_by_person && self.own.is_empty());
+        let is_own = |token: &str| self.own.iter().any(|own| mentions::token(own) == token);
+        let others = mentions::tokens(fields).filter(|token| !is_own(token));
+        others.count() > may_be_own
     }
 }

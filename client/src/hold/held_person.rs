@@ -129,14 +129,15 @@ pub(super) async fn cases(
     Ok(cases)
 }
 
-/// Returns the cases of the holds on persons that would not cover what a new tenant key writes.
+/// Returns the cases of the holds on persons that would not cover what a new tenant key writes, or
+/// `None` if the client may not search for holds.
 ///
 /// # Errors
 /// See [`Error`].
 #[compiled_once]
-pub async fn holds_without_id(client: &Client) -> Result<Vec<String>, Error> {
+pub async fn holds_without_id(client: &Client) -> Result<Option<Vec<String>>, Error> {
     if !client.may_search().await? {
-        return Ok(Vec::new());
+        return Ok(None);
     }
 
     let holds = StandingHolds::read(client).await?;
@@ -147,5 +148,5 @@ pub async fn holds_without_id(client: &Client) -> Result<Vec<String>, Error> {
         *has_id.entry(hold.entry.subject.to_string()).or_default() |= is_known;
     }
     has_id.retain(|_, has_id| !*has_id);
-    Ok(has_id.into_keys().collect())
+    Ok(Some(has_id.into_keys().collect()))
 }

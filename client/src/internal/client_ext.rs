@@ -9,7 +9,6 @@ use std::sync::Arc;
 use candor_ledger::anchoring::OutsideProofs;
 use candor_ledger::canonical::Object;
 use candor_ledger::entry::{Entry, Model, ModelSupersede, Subject};
-use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::fingerprint::{FieldError, Fingerprint};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{By, Name, RunProof};
@@ -18,6 +17,7 @@ use candor_ledger::internal::recovery::Recovery;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_macros::forward_to;
+use candor_records::case::evidence_set::EvidenceSet;
 use candor_records::judge::expiry::Verdicts;
 use candor_records::judge::settings::{Retention, Section, Settings};
 use candor_records::record::turn::TurnId;
@@ -96,12 +96,19 @@ pub trait ClientExt {
         options: ChangeOptions,
     ) -> Vec<Result<Recorded, Error>>;
     async fn subject_after_flush(&self, text: &str) -> Result<(Subject, Vec<Gap>), Error>;
-    async fn prove_trail(
+    async fn prove_cases(
         &self,
-        trail: AuditTrail,
+        first: AuditTrail,
+        further: Vec<AuditTrail>,
         with_contents: bool,
         anchors: Option<&AnchorOptions>,
-    ) -> Result<EvidenceFile, Error>;
+    ) -> Result<EvidenceSet, Error>;
+    async fn record_end(
+        &self,
+        subject: &Subject,
+        digest: [u8; 32],
+        anchors: Option<&AnchorOptions>,
+    ) -> Result<Option<Seq>, Error>;
     async fn export_contents(
         &self,
         trail: &AuditTrail,

@@ -23,7 +23,7 @@ pub use crate::cache::export::{outputs_in_cache, unproved_outputs};
 pub use crate::cache::flight::{Flight, Flights};
 pub use crate::cache::models::{GATEWAY_REASON, generation, no_successor};
 pub use crate::cache::outputs::{output_in, output_of};
-pub use crate::cache::revoked::{results_of_revocations, revocation_evidence, revoked_answers};
+pub use crate::cache::revoked::{results_of_revocations, revoked_answers};
 pub use crate::cache::words::{AnswerIds, scope_answer_id, words_ids};
 use crate::client::Client;
 pub use crate::client::following;

@@ -8,7 +8,7 @@ use candor_ledger::entry::{
 };
 use candor_ledger::escape::{Escaped, escaped};
 use candor_ledger::fingerprint::FingerprintFields;
-use candor_ledger::internal::{is_export, without_repeated_lookups};
+use candor_ledger::internal::{is_end, is_export, without_repeated_lookups};
 use candor_ledger::time::Micros;
 
 use crate::request::record::KEY_ROLE;
@@ -273,6 +273,7 @@ fn describe_event(entry: &Entry) -> String {
             let bytes = write.output_len;
             format!("{actor} recorded a result (version {version}, {bytes} bytes)")
         }
+        _ if is_end(entry) => format!("{actor} made evidence that ends here"),
         Body::ReadAsOf(read) if is_export(entry) => {
             let write = read.as_of.last().unwrap_or_default();
             format!("{actor} exported the output of entry {write}")

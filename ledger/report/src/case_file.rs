@@ -23,6 +23,7 @@ use crate::contents::{CaseContents, ContentCounts};
 use crate::entries::Entries;
 use crate::figures::Figures;
 use crate::judge::judge_cases;
+use crate::lateness::Lateness;
 use crate::{Failure, completeness, unreadable};
 
 /// The ending that takes the place of `html` in the report's name.
@@ -59,6 +60,7 @@ pub struct CaseTally {
     actors: BTreeSet<String>,
     /// The contents that the cases have, of which the file holds none.
     pub(crate) contents: ContentCounts,
+    pub(crate) lateness: Lateness,
     failure: Option<Failure>,
 }
 
@@ -99,6 +101,7 @@ impl CaseTally {
             dates: BTreeMap::new(),
             actors: BTreeSet::new(),
             contents: ContentCounts::default(),
+            lateness: Lateness::default(),
             failure: None,
         }
     }
@@ -195,6 +198,7 @@ impl CaseTally {
             CaseContents::new(&case.entries, &Contents::default(), StatedTexts::default()).counts();
         for entry in &case.entries {
             self.actors.insert(entry.actor.clone());
+            self.lateness.add(entry);
             let EntryDate { dated, is_record } = EntryDate::from(*entry);
             if !is_record {
                 continue;

@@ -3,20 +3,23 @@
 /// Ends the list of those who recomputed an index, here and in `candor-verify`.
 pub(crate) const OWN_REPLAY: &str = "your own replay of the ledger";
 
-/// For evidence that starts with its subject's first entry. Cutting off its end leaves no trace.
-pub(crate) const LATER_ENTRIES: &str = "later entries about it, which could change the result and \
+/// For evidence that proves where it ends.
+pub(crate) const LATER_ENTRIES: &str = "later entries about it";
+
+/// For a receipt, or another extract.
+pub(crate) const OTHER_ENTRIES: &str = "other entries about it, which could change the result and \
      be older than this file";
 
-/// For a receipt, or other evidence of a part of a case.
-pub(crate) const OTHER_ENTRIES: &str = "other entries about it, which could change the result";
+/// For a report that was issued while the policy's witnesses did not answer.
+pub(crate) const UNWITNESSED_RECEIPT: &str =
+    "your witnesses have not signed its receipt, so the date of issue is the operator's word";
 
 /// For a complete answer under the name of a person, a model or a trace.
 pub(crate) const UNNAMED_ENTRIES: &str =
     "entries of these cases without this name, such as reviews";
 
 /// For a list that nobody but the operator has computed.
-pub(crate) const OPERATORS_LIST: &str =
-    "that nothing is missing, which is the operator's word: your policy names no checker";
+pub(crate) const OPERATORS_LIST: &str = "that nothing is missing, which is the operator's word: your policy names no outsider who checks that";
 
 /// For a report on a person that has no proof from the index.
 pub(crate) const UNPROVED_LIST: &str =

@@ -2,7 +2,6 @@
 
 use candor_ledger::anchoring::{AuditOptions, OutsideReport};
 use candor_ledger::entry::Subject;
-use candor_ledger::escape::escaped;
 use candor_ledger::evidence::{Evidence, EvidenceFile};
 use candor_ledger::internal::caveat::Caveat;
 use candor_ledger::internal::quoted;
@@ -11,10 +10,11 @@ use candor_ledger::verify::{ExpectedEvidence, Outcome, Report, verify_evidence_w
 use candor_records::case::evidence_set::EvidenceSet;
 
 use crate::contents::{CaseContents, ShownContents, StatedTexts};
+use crate::end::{is_revocation_file, is_whole};
 use crate::entries::own_entries;
 use crate::page::TimelinePage;
 use crate::subject::{self, Match};
-use crate::summary::{StatedQuestion, Summary, of_evidence};
+use crate::summary::{Age, Shown, StatedQuestion, Summary, of_evidence};
 
 /// The result of verifying evidence.
 #[derive(Clone, Debug)]
@@ -23,6 +23,10 @@ pub struct VerifiedEvidence {
     pub report: Report,
     pub outside: OutsideReport,
     pub contents: ShownContents,
+    /// How recent the entries are. A later checkpoint, as in a renewal, makes them no newer.
+    pub age: Age,
+    /// Whether the file does not prove where its subject's entries end.
+    pub is_extract: bool,
 }
 
 impl VerifiedEvidence {
@@ -48,8 +52,8 @@ impl VerifiedEvidence {
         }
 
         let mut contents = ShownContents::default();
-        let entries = own_entries(&file.evidence);
-        let entries: Vec<_> = entries.iter().collect();
+        let own = [own_entries(&file.evidence)];
+        let entries: Vec<_> = own.iter().flatten().collect();
         match entries.first().map(|first| &first.subject) {
             _ if report.outcome != Outcome::Proved => {}
             // One entry, as in a receipt, tells no story unless its output comes with it.
@@ -63,7 +67,10 @@ impl VerifiedEvidence {
             }
             None => {}
         }
+        let newest = entries.last().map(|entry| entry.time);
         Self {
+            age: Age::new(newest, &report.notes, &outside),
+            is_extract: !is_whole(&own),
             report,
             outside,
             contents,
@@ -86,6 +93,9 @@ impl VerifiedEvidence {
         let first = best.map_or(set.first(), |(_, file)| file);
         let mut verified = Self::new(first, policy, expected, options);
 
+        let own = set.files().map(|file| own_entries(&file.evidence));
+        verified.is_extract = !is_whole(&own.collect::<Vec<_>>());
+
         let any_subject = ExpectedEvidence {
             subject: None,
             ..expected.clone()
@@ -93,6 +103,12 @@ impl VerifiedEvidence {
         let mut further = Vec::new();
         for file in set.files().filter(|file| !std::ptr::eq(*file, first)) {
             let mut other = Self::new(file, policy, &any_subject, options);
+            other.is_extract = verified.is_extract;
+            // An old revocation does not make the case that it accompanies old.
+            if is_revocation_file(&own_entries(&file.evidence)) {
+                other.age = verified.age.clone();
+            }
+
             let mut contents = std::mem::take(&mut other.contents);
             verified.contents.counts += contents.counts;
             verified.contents.texts.append(&mut contents.texts);
@@ -117,17 +133,13 @@ impl VerifiedEvidence {
 
     /// Summarises the verdict. `kind` names the file, such as "this receipt".
     pub fn summary(&self, kind: &str, evidence: &Evidence, stated: &StatedQuestion) -> Summary {
-        let mut summary = of_evidence((kind, evidence), &self.report, &self.outside, stated);
-
-        let results = &self.contents.results;
-        let proved = results.iter().rfind(|result| result.missing.is_none());
-        if let Some(result) = proved.or(results.last()) {
-            let which = match results.len() {
-                1 => String::new(),
-                count => format!("{count} versions; number {} is ", result.version),
-            };
-            summary.answer = format!("Yes: {which}{}", escaped(&result.headline()));
-        }
-        summary.with_contents(self.contents.clone())
+        let shown = Shown {
+            kind,
+            evidence,
+            is_extract: self.is_extract,
+            results: &self.contents.results,
+        };
+        let basis = (&self.report, &self.outside);
+        of_evidence(shown, basis, self.age.clone(), stated).with_contents(self.contents.clone())
     }
 }

@@ -105,15 +105,23 @@ impl Bundle {
     }
 }
 
+/// A receipt that the policy's keys have signed.
+pub(crate) struct VerifiedReceipt {
+    /// The entry that records the report.
+    pub(crate) entry: Entry,
+    /// Whether it also has the witnesses that the policy requires.
+    pub(crate) is_witnessed: bool,
+}
+
 impl Issued {
-    /// Returns the entry that records the bundle. A receipt that lacks only its witnesses counts as
-    /// none, so that an outage of theirs does not spoil a report on entries that they had seen.
+    /// Verifies that the receipt records the bundle. It may lack its witnesses, so that an outage of
+    /// theirs does not spoil a report on entries that they had seen.
     pub(crate) fn verify(
         &self,
         bundle: &Bundle,
         policy: &Policy,
         options: &AuditOptions,
-    ) -> Result<Option<Entry>, Failure> {
+    ) -> Result<VerifiedReceipt, Failure> {
         let (receipt, entry) = self.parse()?;
         self.check_digest(bundle, &entry)?;
         bundle.check_first_issue()?;
@@ -147,13 +155,16 @@ impl Issued {
         )
         .findings;
 
-        let is_accepted = findings.is_empty();
+        let is_witnessed = findings.is_empty();
         findings.retain(|finding| finding.code != "not-witnessed");
         if let Some(mut gravest) = findings.into_iter().max_by_key(|finding| finding.fault) {
             PLACE.clone_into(&mut gravest.place);
             return Err(Box::new(gravest));
         }
-        Ok(is_accepted.then_some(entry))
+        Ok(VerifiedReceipt {
+            entry,
+            is_witnessed,
+        })
     }
 
     fn parse(&self) -> Result<(Receipt, Entry), Failure> {
@@ -197,6 +208,13 @@ pub(crate) fn parse_proofs(
 pub fn not_issued() -> Finding {
     let problem = "you require a report that the ledger has recorded, but this file has no receipt \
          that your policy accepts";
+    Finding::new(Fault::PolicyNotMet, "not-issued", "the file", problem)
+}
+
+/// Returns the finding for a report that lacks the receipt which its layout has.
+pub(crate) fn receipt_missing() -> Finding {
+    let problem = "a report of this layout has a receipt, and this one does not: it was cut out, or \
+         the ledger never recorded the report. Ask for a new one";
     Finding::new(Fault::PolicyNotMet, "not-issued", "the file", problem)
 }
 

@@ -19,6 +19,7 @@ mod completeness;
 pub mod contents;
 mod coverage;
 mod disclosure;
+mod end;
 mod ending;
 mod entries;
 mod evidence;
@@ -27,9 +28,11 @@ pub mod figures;
 mod issued;
 mod issuer;
 mod judge;
+mod lateness;
 mod listing;
 mod outline;
 mod page;
+mod rules_kept;
 mod scope;
 pub mod strays;
 mod subject;
@@ -54,6 +57,7 @@ pub use evidence::VerifiedEvidence;
 pub use expired::{Expired, expired_json};
 pub use issued::not_issued;
 pub use issuer::{Issuer, LocalZone};
+pub use lateness::Lateness;
 pub use outline::Outline;
 pub use page::{
     TRANSCRIPT_STYLE, TimelinePage, TranscriptView, evidence_file_name, has_reasons, timeline_html,

@@ -34,8 +34,10 @@ use crate::contents::ShownContents;
 use crate::ending::Ending;
 use crate::entries::Entries;
 use crate::expired::{Expired, is_about_expiry};
-use crate::issued::{not_issued, parse_proofs};
+use crate::issued::{VerifiedReceipt, not_issued, parse_proofs, receipt_missing};
 use crate::judge::judge_cases;
+use crate::lateness::Lateness;
+use crate::rules_kept::RulesKept;
 use crate::scope::Expected;
 use crate::strays::EventTotals;
 use crate::{Failure, caveats, completeness, coverage, page, unreadable};
@@ -49,6 +51,7 @@ pub(crate) const OUTDATED_COUNTS_SEPARATOR: &str = ", and give:";
 /// The result of verifying a report. Untrusted text in its sentences is escaped.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct Verification {
     /// The outcome, tests, findings and caveats. Its `subject` is the scope, and it has no claims.
     pub report: Report,
@@ -72,6 +75,11 @@ pub struct Verification {
     pub governed: Option<String>,
     /// That answer alone. It is never "yes" for a report whose events do not add up.
     pub rating: Option<Rating>,
+    /// The same in everyday words.
+    pub(crate) rules: RulesKept,
+    /// Whether anybody could have cut the last records off its cases.
+    pub(crate) is_extract: bool,
+    pub(crate) lateness: Lateness,
     /// For a report on a period, from layout 3 on, how its events add up.
     pub events: Option<EventTotals>,
     /// What has expired, if anything of the tenant has.
@@ -208,7 +216,12 @@ pub fn verify_with_cases(
         independently_verifiable: signed.note.judgement.clone(),
     };
 
-    findings.extend((expected.require_issued && issued.is_none()).then(not_issued));
+    findings.extend(require_receipt(bundle, issued.as_ref(), expected));
+    let mut caveats = caveats(expected, &signed.outside, &changes);
+    if issued.as_ref().is_some_and(|issued| !issued.is_witnessed) {
+        caveats.push(caveats::UNWITNESSED_RECEIPT.to_owned());
+    }
+    let issued = issued.map(|issued| issued.entry);
 
     let outcome = Outcome::of(&findings);
     let mut verification = Verification {
@@ -220,6 +233,9 @@ pub fn verify_with_cases(
         case_count: 0,
         governed: None,
         rating: None,
+        rules: RulesKept::default(),
+        is_extract: false,
+        lateness: Lateness::default(),
         events: None,
         expired: None,
         is_uncounted: bundle.scope.is_period() && bundle.layout() < Layout::V3,
@@ -248,7 +264,7 @@ pub fn verify_with_cases(
             claims: Vec::new(),
             tests,
             findings,
-            caveats: caveats(expected, &signed.outside, &changes),
+            caveats,
         },
         outside: for_outcome(signed.outside, outcome),
     };
@@ -276,9 +292,9 @@ fn check_receipt(
     policy: &Policy,
     options: &AuditOptions,
     findings: &mut Vec<Finding>,
-) -> Option<Entry> {
+) -> Option<VerifiedReceipt> {
     match bundle.issued.as_ref()?.verify(bundle, policy, options) {
-        Ok(entry) => entry,
+        Ok(receipt) => Some(receipt),
         Err(finding) => {
             // A wrong policy or a changed entry fails the receipt too, which adds nothing.
             if findings.iter().all(|other| other.fault < finding.fault) {
@@ -287,6 +303,20 @@ fn check_receipt(
             None
         }
     }
+}
+
+/// Returns a finding if the report lacks the receipt that its layout has, or that the reader requires.
+fn require_receipt(
+    bundle: &Bundle,
+    issued: Option<&VerifiedReceipt>,
+    expected: &Expected,
+) -> Option<Finding> {
+    if bundle.issued.is_none() && bundle.layout() >= Layout::V5 {
+        return Some(receipt_missing());
+    }
+
+    let is_met = issued.is_some_and(|issued| issued.is_witnessed);
+    (expected.require_issued && !is_met).then(not_issued)
 }
 
 /// Returns whose word the list of cases is, if the recipient has no means to ask for more. The pages
@@ -407,12 +437,20 @@ impl Verification {
             .extend(selection.contents_caveat.clone());
         self.cases = summaries(selection, current);
         self.governed = Some(tally(current));
-        self.rating = Some(current.governed());
         self.events.clone_from(&selection.totals);
         self.expired.clone_from(&selection.expired);
         self.as_of = Some(selection.as_of);
         self.case_count = selection.figures.all_cases;
-        if self.case_count == self.cases.len() {
+        self.lateness = match cases {
+            Some(cases) => cases.lateness,
+            None => Lateness::of(self.cases.iter().flat_map(|case| &case.entries)),
+        };
+
+        // The index lists only those records of a case that name the person.
+        let bundle = selection.bundle;
+        let has_index = matches!(bundle.completeness, Completeness::Index { .. });
+        self.is_extract = self.issued.is_none() && (bundle.scope.person.is_some() || !has_index);
+        if self.case_count == self.cases.len() && !self.is_extract {
             self.endings = endings(current);
         }
 
@@ -426,6 +464,28 @@ impl Verification {
         if let Some(warning) = &self.outdated {
             self.report.caveats.insert(0, warning.clone());
         }
+        self.describe_rules(current);
+    }
+
+    fn describe_rules(&mut self, current: &Selection<'_>) {
+        let mut rating = current.governed();
+        if self.is_extract {
+            rating = rating.max(Rating::NotEvidenced);
+        }
+
+        let provisos = [
+            (self.ends_early, " so far"),
+            (self.outdated.is_some(), " by today's rules"),
+            // The list of approvers and the count of other events are stated.
+            (
+                self.issued.is_none(),
+                ", if what the file states is unchanged",
+            ),
+        ];
+        let provisos = provisos.into_iter().filter(|(applies, _)| *applies);
+        let provisos: String = provisos.map(|(_, words)| words).collect();
+        self.rules = RulesKept::new(current, rating, &provisos);
+        self.rating = Some(rating);
     }
 }
 

@@ -91,6 +91,38 @@ struct RecentSeal {
     time: Micros,
     /// Whether it is the first seal over a record. Nobody stamps the seals of an idle ledger.
     has_records: bool,
+    /// See [`OutsideEvidence::to_witness`].
+    to_witness: TreeSize,
+}
+
+/// The end of a ledger that its witnesses have not signed.
+#[derive(Clone, Copy)]
+struct UnwitnessedTail {
+    first: TreeSize,
+    /// When the first of its entries that need a witness was sealed.
+    from: Micros,
+    /// The time of the newest checkpoint.
+    to: Micros,
+}
+
+impl UnwitnessedTail {
+    fn millis(self) -> u64 {
+        self.to.0.saturating_sub(self.from.0).div_ceil(1_000)
+    }
+
+    fn caveat(self) -> String {
+        let span = clock::interval(self.from, self.to);
+        format!(
+            "its last {span}, from entry {} on, is not witnessed yet, and is the operator's word",
+            self.first
+        )
+    }
+
+    fn advice(self) -> String {
+        let span = clock::interval(self.from, self.to);
+        let minutes = self.millis().div_ceil(60_000).max(1);
+        format!("its last {span} is not witnessed, which `--max-unwitnessed {minutes}m` accepts")
+    }
 }
 
 impl OutsideEvidence {
@@ -181,7 +213,7 @@ impl Replay<'_> {
     }
 
     /// Accepts entries that the policy's witnesses do not cover yet, if the newest checkpoint is at
-    /// most this much later than the witnessed one, in ledger time. The report names them.
+    /// most this much later than the first of them was sealed, in ledger time. The report names them.
     pub fn allow_unwitnessed(&mut self, millis: u64) {
         self.outside.tail_ms = Some(millis);
     }
@@ -293,6 +325,7 @@ impl Replay<'_> {
             root: self.tree.root(),
             time: seal.time,
             has_records,
+            to_witness: outside.to_witness,
         });
     }
 
@@ -343,12 +376,26 @@ impl Replay<'_> {
             && let Some((_, newest)) = &self.newest
         {
             // Thieves can rotate keys too, so no tail may contain a rotation.
-            let required = match report.witnessed.filter(|size| self.is_tail_allowed(*size)) {
-                Some(witnessed) => witnessed.max(self.trust.last_rotation),
-                None => needed.max(self.trust.last_rotation),
-            };
-            self.findings
-                .extend(not_witnessed(self.policy, seen, required));
+            let last_rotation = self.trust.last_rotation;
+            let tail = report
+                .witnessed
+                .filter(|size| *size >= last_rotation)
+                .and_then(|size| self.unwitnessed_tail(size, newest.sealed?));
+            match (
+                not_witnessed(self.policy, seen, needed.max(last_rotation)),
+                tail,
+            ) {
+                (None, _) => {}
+                (Some(_), Some(tail)) if Some(tail.millis()) <= self.outside.tail_ms => {
+                    self.caveats.push(tail.caveat());
+                }
+                (Some(mut finding), tail) => {
+                    if let Some(tail) = tail {
+                        finding.problem = format!("{}; {}", tail.advice(), finding.problem);
+                    }
+                    self.findings.push(finding);
+                }
+            }
             match judge_retired(self.policy, seen, needed, newest) {
                 Ok(caveat) => self.caveats.extend(caveat),
                 Err(finding) => self.findings.push(*finding),
@@ -385,13 +432,17 @@ impl Replay<'_> {
         report
     }
 
-    /// Whether [`Replay::allow_unwitnessed`] excuses the entries after the first `witnessed`.
-    fn is_tail_allowed(&self, witnessed: TreeSize) -> bool {
-        let (Some(tail_ms), Some((newest, _))) = (self.outside.tail_ms, &self.newest) else {
-            return false;
-        };
-        let seal = self.outside.recent_seal_at(witnessed);
-        seal.is_some_and(|seal| newest.sealed <= seal.time.plus_millis(tail_ms))
+    /// Returns the entries after the first `witnessed`, unless none needs a witness or they reach
+    /// back beyond the recent seals.
+    fn unwitnessed_tail(&self, witnessed: TreeSize, sealed: Micros) -> Option<UnwitnessedTail> {
+        self.outside.recent_seal_at(witnessed)?;
+        let mut seals = self.outside.recent.iter();
+        let first = seals.find(|seal| seal.to_witness > witnessed)?;
+        Some(UnwitnessedTail {
+            first: witnessed,
+            from: first.time,
+            to: sealed,
+        })
     }
 
     /// Returns the head that the entry stores, if it is one of this log.

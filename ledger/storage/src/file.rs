@@ -11,6 +11,9 @@ use std::time::Duration;
 
 use tempfile::{NamedTempFile, TempPath};
 
+/// Starts the name of a backup's temporary directory, which a restore may find in its target.
+pub const SCRATCH_PREFIX: &str = "candor-rehearsal-";
+
 /// Temporary files are named `.candor-<random>.tmp`. Readers of Parquet skip such names.
 const TEMPORARY_PREFIX: &str = ".candor-";
 const TEMPORARY_SUFFIX: &str = ".tmp";

@@ -165,6 +165,10 @@ const LATER_CALLS: &[(&str, &[Right])] = &[
         "/candor.record.v1.IssueService/record_report",
         &[Audit, AuditAll, Entries],
     ),
+    (
+        "/candor.record.v1.IssueService/record_end",
+        &[Audit, AuditAll, Entries],
+    ),
     ("/candor.record.v1.IssueService/request_round", SEARCH),
     ("/candor.record.v1.IssueService/poll_round", &[Anchor]),
     ("/candor.record.v1.IssueService/find_head", SEARCH),

@@ -49,8 +49,6 @@ const WRITTEN_NAMES: [&str; 12] = [
     "values",
     "values-erasing",
 ];
-/// The start of the name of the directory in which `candor backup restore` collects later entries.
-pub const SCRATCH_PREFIX: &str = "candor-rehearsal-";
 
 /// The reason why a restore failed. The partly written directory is unusable.
 #[derive(Debug, thiserror::Error)]
@@ -188,7 +186,7 @@ impl<E: Env> Restore<E> {
 
 fn is_written_by_restore(name: &str) -> bool {
     let name = name.strip_suffix(".tmp").unwrap_or(name);
-    WRITTEN_NAMES.contains(&name) || name.starts_with(SCRATCH_PREFIX)
+    WRITTEN_NAMES.contains(&name) || name.starts_with(candor_storage::file::SCRATCH_PREFIX)
 }
 
 /// The reason why a node cannot start from a restored directory.

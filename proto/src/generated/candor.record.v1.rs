@@ -443,6 +443,26 @@ pub struct RecordReportResponse {
     #[prost(uint64, tag = "1")]
     pub seq: u64,
 }
+/// Marks the end of a subject's evidence.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordEndRequest {
+    /// A UUIDv7.
+    #[prost(string, tag = "1")]
+    pub request_id: ::prost::alloc::string::String,
+    /// A case, a model version or a fingerprint that has entries.
+    #[prost(string, tag = "2")]
+    pub subject: ::prost::alloc::string::String,
+    /// The 32 bytes of the digest of the evidence's parts. The entry of a fingerprint does not have it.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub digest: ::prost::bytes::Bytes,
+}
+/// Says where the end was recorded.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordEndResponse {
+    /// The position of the entry, which is committed.
+    #[prost(uint64, tag = "1")]
+    pub seq: u64,
+}
 /// Asks for a round of the anchor.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RequestRoundRequest {
@@ -2872,6 +2892,31 @@ pub mod issue_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Adds the entry with which evidence of a subject ends. It is a read that discloses nothing.
+        pub async fn record_end(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RecordEndRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecordEndResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.record.v1.IssueService/RecordEnd",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("candor.record.v1.IssueService", "RecordEnd"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Asks the anchor to call its witnesses and time-stamp authorities now. It returns at once, so
         /// repeat it while the round is pending. Only the leader serves it.
         pub async fn request_round(
@@ -2971,6 +3016,14 @@ pub mod issue_service_server {
             request: tonic::Request<super::RecordReportRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RecordReportResponse>,
+            tonic::Status,
+        >;
+        /// Adds the entry with which evidence of a subject ends. It is a read that discloses nothing.
+        async fn record_end(
+            &self,
+            request: tonic::Request<super::RecordEndRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecordEndResponse>,
             tonic::Status,
         >;
         /// Asks the anchor to call its witnesses and time-stamp authorities now. It returns at once, so
@@ -3107,6 +3160,51 @@ pub mod issue_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RecordReportSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/candor.record.v1.IssueService/RecordEnd" => {
+                    #[allow(non_camel_case_types)]
+                    struct RecordEndSvc<T: IssueService>(pub Arc<T>);
+                    impl<
+                        T: IssueService,
+                    > tonic::server::UnaryService<super::RecordEndRequest>
+                    for RecordEndSvc<T> {
+                        type Response = super::RecordEndResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RecordEndRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as IssueService>::record_end(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RecordEndSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -1,6 +1,9 @@
 //! The arguments of `verify`.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use candor_runtime::duration;
 
 use super::kind::Kind;
 use crate::args::{Family, Requirement, Trust, VerdictArgs, VerifyArgs};
@@ -57,9 +60,14 @@ pub struct FileArgs {
     #[arg(long, value_name = "FILE")]
     checkpoint: Option<PathBuf>,
 
-    /// For a ledger directory with archived entries: the archive.
+    /// For a ledger directory or a backup with archived entries: the archive.
     #[arg(long, value_name = "DIR|BUCKET")]
     archive: Option<PathBuf>,
+
+    /// For a ledger directory or a backup, with a `witnessed` policy: accept entries that are not
+    /// witnessed yet, if they span at most this much ledger time. Default: `5m`.
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    max_unwitnessed: Option<Duration>,
 
     #[command(flatten)]
     verdict: VerdictArgs,
@@ -94,6 +102,7 @@ impl FileArgs {
             index: self.index,
             checkpoint: self.checkpoint,
             archive: self.archive,
+            max_unwitnessed: self.max_unwitnessed,
         })
     }
 }
@@ -126,10 +135,36 @@ fn configured_policy(_: &Path) -> Result<(PathBuf, String), ReadError> {
 }
 
 impl VerifyArgs {
-    /// Fails if a flag is set that this kind of file cannot honour. The sender chooses the kind, so
-    /// ignoring the flag would let any genuine file pass for the one that was requested.
-    pub(super) fn require_applicable(&self, kind: Kind) -> Result<(), ReadError> {
-        let is_about_subject = matches!(
+    /// Restates the flags for this kind of file. One that only permits something is ignored where it
+    /// is not needed. One that requires something is never ignored: the sender chooses the kind, so
+    /// any genuine file would pass for the one that was requested.
+    pub(super) fn adapt_to(&mut self, kind: Kind) -> Result<(), ReadError> {
+        let mut unmet = None;
+        if !matches!(kind, Kind::CompleteAnswer | Kind::Report) {
+            let mut subjects = self.index.take_subjects();
+            subjects.extend(self.subject.take());
+            if subjects.len() > 1 {
+                let problem =
+                    format!("this is {kind}, which has one subject: name it with one flag");
+                return Err(ReadError::new(&self.evidence, problem));
+            }
+            self.subject = subjects.pop();
+            self.verdict.until = self.index.until;
+            unmet = self.index.flag_for_complete_answers();
+        }
+
+        match unmet.or_else(|| self.flag_beyond(kind)) {
+            Some(flag) => {
+                let problem = format!("this is {kind}, which cannot be checked against {flag}");
+                Err(ReadError::new(&self.evidence, problem))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the first requirement that no file of this kind can meet.
+    fn flag_beyond(&self, kind: Kind) -> Option<&'static str> {
+        let has_subject = matches!(
             kind,
             Kind::CompleteAnswer
                 | Kind::Evidence
@@ -138,65 +173,47 @@ impl VerifyArgs {
                 | Kind::Timeline
                 | Kind::TlogProof
         );
-        let is_about_tenant = is_about_subject || kind == Kind::Export;
-        let since_max = match kind {
-            Kind::Checkpoint | Kind::Ledger => 1,
-            _ if is_about_tenant => usize::MAX,
-            _ => 0,
-        };
-        let can_be_complete = is_about_tenant || kind == Kind::Feed;
+        let has_tenant = has_subject || kind == Kind::Export;
+        let has_history = has_tenant || matches!(kind, Kind::Backup | Kind::Ledger);
+        let has_origin = has_history || matches!(kind, Kind::Checkpoint | Kind::Feed);
 
+        let requires = |requirement| self.requires(requirement);
+        let has_age_flag = self.verdict.max_age.is_some() || self.verdict.until.is_some();
         let flags = [
-            ("--since", self.since.len() > since_max),
-            ("--tenant", self.tenant.is_some() && !is_about_tenant),
-            ("--origin", self.origin.is_some() && !is_about_tenant),
-            ("--subject", self.subject.is_some() && !is_about_subject),
             (
-                "--require",
-                self.requires(Requirement::Complete) && !can_be_complete,
+                "--since",
+                !self.since.is_empty(),
+                has_history || kind == Kind::Checkpoint,
             ),
-            (
-                "--require",
-                self.requires(Requirement::Contents) && !is_about_subject,
-            ),
-            (
-                "--require",
-                self.requires(Requirement::Issued) && !is_about_subject,
-            ),
-            (
-                "--require",
-                self.requires(Requirement::Dated) && !is_about_tenant,
-            ),
-            (
-                "--restore-page",
-                self.restore_page.is_some() && kind != Kind::Report,
-            ),
-            (
-                "--request",
-                self.index.request().is_some() && !is_about_subject,
-            ),
+            ("--origin", self.origin.is_some(), has_origin),
+            ("--tenant", self.tenant.is_some(), has_tenant),
+            ("a subject", self.subject.is_some(), has_subject),
+            ("--request", self.index.request().is_some(), has_subject),
             (
                 "--approver",
-                !self.approvers.is_empty() && kind != Kind::Report,
+                !self.approvers.is_empty(),
+                kind == Kind::Report,
             ),
             (
-                "--checkpoint",
-                self.checkpoint.is_some() && kind != Kind::Timestamp,
+                "--require complete",
+                requires(Requirement::Complete),
+                has_history || kind == Kind::Feed,
             ),
             (
-                "--max-age",
-                self.verdict.max_age.is_some() && kind == Kind::Misbehaviour,
+                "--require contents",
+                requires(Requirement::Contents),
+                has_subject,
             ),
-            ("--archive", self.archive.is_some() && kind != Kind::Ledger),
+            (
+                "--require issued",
+                requires(Requirement::Issued),
+                has_subject,
+            ),
+            ("--require dated", requires(Requirement::Dated), has_history),
+            ("an age", has_age_flag, kind != Kind::Misbehaviour),
         ];
-        if let Some((flag, _)) = flags.into_iter().find(|(_, is_misplaced)| *is_misplaced) {
-            let problem = format!("this is {kind}, which cannot be checked against this {flag}");
-            return Err(ReadError::new(&self.evidence, problem));
-        }
-
-        match kind {
-            Kind::CompleteAnswer | Kind::Report => Ok(()),
-            _ => self.index.require_unused(&self.evidence),
-        }
+        let mut flags = flags.into_iter();
+        let (flag, ..) = flags.find(|(_, is_set, can_meet)| *is_set && !can_meet)?;
+        Some(flag)
     }
 }

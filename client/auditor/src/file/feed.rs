@@ -21,9 +21,12 @@ use serde::Deserialize;
 use super::kind::{CHECKPOINT, GAP, HIDDEN};
 use super::notes::{self, UnpinnedPolicy};
 use super::verdict::Verdict;
+use crate::report::count;
 
 /// The longest line is a checkpoint, whose escapes at most double it.
 const LINE_LEN_MAX: usize = 2 * NOTE_LEN_MAX + 1_024;
+
+const NOT_READABLE: &str = "not-readable";
 
 const NO_START: &str = "the entries before this line are unknown, so it cannot be verified alone: \
      join a rotated feed with its earlier files, oldest first; for a file of an export, a backup \
@@ -68,6 +71,14 @@ struct LineError {
     problem: String,
 }
 
+/// The number of entries in each form.
+#[derive(Clone, Copy, Default)]
+struct Counts {
+    disclosed: u64,
+    hidden: u64,
+    skipped: u64,
+}
+
 struct FeedCheck<'a> {
     /// The auditor's policy, whose pins are compared as the tree passes them.
     original: &'a Policy,
@@ -81,11 +92,12 @@ struct FeedCheck<'a> {
     /// The roots at the pinned sizes, until a checkpoint says which log they belong to.
     pinned: Vec<(TreeSize, NodeHash)>,
     has_genesis: bool,
-    disclosed: u64,
-    hidden: u64,
-    skipped: u64,
+    counts: Counts,
+    /// The counts and the size at the last checkpoint.
+    proved: (Counts, TreeSize),
     /// The first line that no checkpoint has covered yet.
     unproved: Option<String>,
+    unproved_lines: u64,
     verdict: Verdict,
 }
 
@@ -104,10 +116,10 @@ pub(super) fn verify(
         is_started: false,
         pinned: Vec::new(),
         has_genesis: false,
-        disclosed: 0,
-        hidden: 0,
-        skipped: 0,
+        counts: Counts::default(),
+        proved: (Counts::default(), TreeSize(0)),
         unproved: None,
+        unproved_lines: 0,
         verdict: Verdict::default(),
     };
 
@@ -119,14 +131,21 @@ pub(super) fn verify(
     {
         number += 1;
         let place = format!("line {number}");
-        if let Err(LineError {
-            fault,
-            code,
-            problem,
-        }) = check.push(&place, &line)
-        {
-            let finding = Finding::new(fault, code, place, escaped(&problem).to_string());
-            check.verdict.findings.push(finding);
+        if !line.trim_ascii().is_empty() {
+            check.unproved_lines += 1;
+        }
+
+        // A feed that is being written may end inside a line.
+        let is_torn = !line.ends_with(b"\n") && line.len() < LINE_LEN_MAX;
+        match check.push(&place, &line) {
+            Ok(()) => {}
+            Err(error) if is_torn && error.code == NOT_READABLE && check.verdict.note.is_some() => {
+            }
+            Err(error) => {
+                let problem = escaped(&error.problem).to_string();
+                let finding = Finding::new(error.fault, error.code, place, problem);
+                check.verdict.findings.push(finding);
+            }
         }
         line.clear();
     }
@@ -159,12 +178,12 @@ impl FeedCheck<'_> {
                     return Err(unreadable("the stub is not that of this leaf"));
                 }
 
-                self.hidden += 1;
+                self.counts.hidden += 1;
                 self.push_leaf(place, seq, leaf)
             }
             line => {
                 let EntryLine { seq } = parse(line)?;
-                self.disclosed += 1;
+                self.counts.disclosed += 1;
                 self.push_leaf(place, seq, leaf_hash(line.as_bytes()))
             }
         }
@@ -235,7 +254,8 @@ impl FeedCheck<'_> {
         }
 
         let skipped = gap.size.checked_sub(self.tree.size().0);
-        self.skipped += skipped.ok_or_else(|| unreadable("the gap ends before it starts"))?;
+        self.counts.skipped +=
+            skipped.ok_or_else(|| unreadable("the gap ends before it starts"))?;
         let nodes = gap
             .frontier
             .iter()
@@ -285,6 +305,9 @@ impl FeedCheck<'_> {
             ));
         }
 
+        self.proved = (self.counts, signed.size);
+        self.unproved_lines = 0;
+
         for (size, root) in self.pinned.drain(..) {
             let head = Head::new(&signed.origin, size, root);
             let contradicted = notes::contradicted_pin(&head, self.original);
@@ -295,14 +318,27 @@ impl FeedCheck<'_> {
 
     fn finish(self, require_complete: bool) -> Verdict {
         let mut verdict = self.verdict;
-        let size = self.tree.size();
-        let disclosed = self.disclosed;
-        let hidden = self.hidden;
-        let skipped = self.skipped;
+        let (
+            Counts {
+                disclosed,
+                hidden,
+                skipped,
+            },
+            size,
+        ) = self.proved;
         verdict.claim = format!(
             "these {disclosed} entries are in the ledger, unchanged and in order; of the first {size}, \
              {hidden} others appear as hashes, and {skipped} are skipped"
         );
+
+        let unproved = self.unproved_lines;
+        if unproved > 0 && verdict.note.is_some() {
+            let lines = count(unproved, "line");
+            verdict.claim = format!(
+                "all but its last {lines}, which no signature follows yet: {}",
+                verdict.claim
+            );
+        }
 
         verdict.caveats.push(Caveat::FeedOnly.into());
         if !verdict.findings.is_empty() {
@@ -313,21 +349,22 @@ impl FeedCheck<'_> {
             let finding = Finding::new(fault, code, place, problem);
             verdict.findings.push(finding);
         };
-        if let Some(first) = &self.unproved {
-            let problem = if verdict.note.is_some() {
-                "no checkpoint covers the entries from here on; the lines before them are proved"
-            } else {
-                "no checkpoint covers these entries: for a file of an export, a backup or a \
-                 ledger, verify the directory; for a single entry, ask for its receipt"
-            };
-            report(Fault::NotUnderstood, "checkpoint-missing", first, problem);
-        } else if disclosed == 0 {
-            let problem = "there is no entry to verify";
-            report(Fault::NotUnderstood, "entries-not-shown", "feed", problem);
+        match &self.unproved {
+            _ if disclosed > 0 => {}
+            Some(first) => {
+                let problem = "no checkpoint covers these entries: wait for the feed's next one; \
+                     for a file of an export, a backup or a ledger, verify the directory; for a \
+                     single entry, ask for its receipt";
+                report(Fault::NotUnderstood, "checkpoint-missing", first, problem);
+            }
+            None => {
+                let problem = "there is no entry to verify";
+                report(Fault::NotUnderstood, "entries-not-shown", "feed", problem);
+            }
         }
 
-        if require_complete && (hidden > 0 || skipped > 0) {
-            let problem = "completeness was required, but entries are hidden or skipped";
+        if require_complete && (hidden > 0 || skipped > 0 || unproved > 0) {
+            let problem = "completeness was required, but entries are hidden, skipped or unsigned";
             report(Fault::PolicyNotMet, "not-complete", "feed", problem);
         }
 
@@ -351,7 +388,7 @@ fn parse_hash(text: &str) -> Result<NodeHash, LineError> {
 fn unreadable(problem: impl std::fmt::Display) -> LineError {
     LineError {
         fault: Fault::NotUnderstood,
-        code: "not-readable",
+        code: NOT_READABLE,
         problem: problem.to_string(),
     }
 }

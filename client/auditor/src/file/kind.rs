@@ -149,7 +149,7 @@ impl Kind {
         let has_any = |names: [&str; 2]| names.iter().any(|name| dir.join(name).exists());
         if has_any([EXPORT_FILE, ENTRIES_FILE]) {
             Ok(Self::Export)
-        } else if has_any(["manifest", "manifest.unfinished"]) || dir.join("manifests").exists() {
+        } else if crate::directory::is_backup(dir) {
             Ok(Self::Backup)
         } else if has_any(["entries", "ledger/entries"]) || crate::directory::is_served(dir) {
             Ok(Self::Ledger)

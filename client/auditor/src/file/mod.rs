@@ -6,17 +6,14 @@ use std::io::{self, BufReader, Read};
 use std::path::Path;
 use std::process::ExitCode;
 
-use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::EVIDENCE_LEN_MAX;
 use candor_ledger::export::EXPORT_FILE;
 use candor_ledger::ids::Seq;
 use candor_ledger::policy::Policy;
 use candor_ledger::text;
-use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding, Outcome};
 use candor_report::TimelinePage;
-use candor_report::summary::Age;
 use serde_json::json;
 
 use self::kind::Kind;
@@ -34,6 +31,7 @@ use crate::{
 };
 
 mod args;
+mod backup;
 mod embedded;
 mod feed;
 mod kind;
@@ -50,35 +48,25 @@ const START_LEN: u64 = 1 << 20;
 const MEMBER_ONLY: &str = "this is the JSON output of a command: only the signed text inside it is \
      verified, not its other members";
 
-/// Audits a backup directory, and returns a description of its contents and the time of its newest
-/// checkpoint. Backups are read by a crate that depends on this one.
-pub type BackupVerifier = fn(&Path, &Policy) -> Result<(String, Option<Micros>), Box<Finding>>;
-
 /// Verifies a file, prints the report, and returns one of the [`crate::EXIT_STATUS`] values.
-pub fn run(args: FileArgs, verify_backup: BackupVerifier, output: Output) -> ExitCode {
-    ExitCode::from(
-        verify(args, Some(verify_backup), output).unwrap_or_else(|error| {
-            eprintln!("candor: could not check: {error}");
-            COULD_NOT_CHECK
-        }),
-    )
+pub fn run(args: FileArgs, output: Output) -> ExitCode {
+    ExitCode::from(verify(args, output).unwrap_or_else(|error| {
+        eprintln!("candor: could not check: {error}");
+        COULD_NOT_CHECK
+    }))
 }
 
-pub(crate) fn verify(
-    args: FileArgs,
-    verify_backup: Option<BackupVerifier>,
-    output: Output,
-) -> CommandResult {
+pub(crate) fn verify(args: FileArgs, output: Output) -> CommandResult {
     let status = args.resolve().and_then(|args| {
         let (policy, trust) = TrustSummary::read(&args.trust)?;
-        let check = FileCheck {
+        let mut check = FileCheck {
             args,
             policy,
             trust,
             output,
         };
         if check.path().is_dir() {
-            check.verify_directory(verify_backup)
+            check.verify_directory()
         } else {
             check.verify_file()
         }
@@ -106,14 +94,14 @@ struct FileCheck {
 }
 
 impl FileCheck {
-    fn verify_directory(&self, verify_backup: Option<BackupVerifier>) -> CommandResult {
-        let dir = self.path();
-        let args = &self.args;
-        let kind = Kind::detect_directory(dir).map_err(|problem| self.error(problem))?;
+    fn verify_directory(&mut self) -> CommandResult {
+        let kind = Kind::detect_directory(self.path()).map_err(|problem| self.error(problem))?;
         if let Some(status) = self.refuse_bad_flags_or_policy(kind)? {
             return Ok(status);
         }
 
+        let dir = self.path();
+        let args = &self.args;
         let verdict = match kind {
             Kind::Export => {
                 let args = ExportArgs {
@@ -131,34 +119,21 @@ impl FileCheck {
             }
             Kind::Ledger => {
                 let mut ledger = complete::ledger_args(args, dir)?;
-                ledger.since = args.since.first().cloned();
-                ledger.archive.clone_from(&self.args.archive);
-                return ledger::run_with(&ledger, args.verdict, self.output);
+                ledger.since.clone_from(&args.since);
+                ledger.archive.clone_from(&args.archive);
+                ledger.max_unwitnessed = args.max_unwitnessed;
+                ledger.accept_expiries_before = args.index.accept_expiries_before;
+                return ledger::run_with(&ledger, args.verdict, &args.demands(), self.output);
             }
-            Kind::Backup => {
-                let problem = "this is a backup, which only the program `candor` reads: run \
-                               `candor verify`, or ask for an export";
-                let verify_backup = verify_backup.ok_or_else(|| self.error(problem))?;
-                let mut verdict =
-                    Verdict::new("the backup holds a signed ledger that follows the rules");
-                match verify_backup(dir, &self.policy) {
-                    Ok((contents, sealed)) => {
-                        verdict.claim = format!("{}; {contents}", verdict.claim);
-                        verdict.age = Some(Age::new(sealed, &[], &OutsideReport::default()));
-                        verdict.is_witnessed = self.policy.witnessed().is_some();
-                    }
-                    Err(finding) => verdict.findings.push(*finding),
-                }
-                verdict
-            }
+            Kind::Backup => backup::verify(args, &self.policy)?,
             // The only other kind of directory is `Kind::Anchors`.
             _ => notes::verify_anchors(dir, self.policy_without_genesis_pin()?)?,
         };
         Ok(self.print(kind, verdict))
     }
 
-    fn verify_file(&self) -> CommandResult {
-        let path = self.path();
+    fn verify_file(&mut self) -> CommandResult {
+        let path = &self.path().to_owned();
         let mut input = self.open_input()?;
         let mut start = Vec::new();
         input
@@ -202,8 +177,7 @@ impl FileCheck {
         Ok(self.print(kind, verdict))
     }
 
-    fn verify_text(&self, text: &str) -> CommandResult {
-        let args = &self.args;
+    fn verify_text(&mut self, text: &str) -> CommandResult {
         let (kind, member) = Kind::detect_text(text).map_err(|problem| self.error(problem))?;
         let caveat = member.is_some().then(|| MEMBER_ONLY.to_owned());
         let text = member.as_deref().unwrap_or(text);
@@ -214,6 +188,7 @@ impl FileCheck {
             return Ok(status);
         }
 
+        let args = &self.args;
         let mut verdict = match kind {
             Kind::Receipt | Kind::Timeline | Kind::TlogProof => {
                 return self.verify_embedded(kind, text, caveat);
@@ -312,8 +287,8 @@ impl FileCheck {
     /// Fails if a flag does not apply to this kind, and with `--verbose` prints the kind. If the
     /// policy came with the data, prints a refusal and returns its exit status. `None` means that
     /// verification can proceed.
-    fn refuse_bad_flags_or_policy(&self, kind: Kind) -> Result<Option<u8>, ReadError> {
-        self.args.require_applicable(kind)?;
+    fn refuse_bad_flags_or_policy(&mut self, kind: Kind) -> Result<Option<u8>, ReadError> {
+        self.args.adapt_to(kind)?;
         if self.output == Output::Text && self.args.verdict.verbose {
             let mut page = TextReport::default();
             page.line("file", kind);
@@ -351,7 +326,7 @@ impl FileCheck {
     }
 
     fn print(&self, kind: Kind, verdict: Verdict) -> u8 {
-        verdict.print(kind, self.args.verdict, &self.trust, self.output)
+        verdict.print(kind, &self.args, &self.trust, self.output)
     }
 
     fn open_input(&self) -> Result<Box<dyn Read>, ReadError> {

@@ -6,8 +6,9 @@ use candor_report::summary::{Age, Basis, Summary};
 use serde_json::{Value, json};
 
 use super::kind::Kind;
-use crate::args::{Output, VerdictArgs};
+use crate::args::{Output, VerifyArgs, add_unmet};
 use crate::report::{self, TextReport};
+use crate::summary::LEDGER_RULES;
 use crate::trust::TrustSummary;
 
 /// The value of `report` in JSON output.
@@ -22,8 +23,8 @@ pub(super) struct Verdict {
     pub(super) note: Option<NoteReport>,
     /// The age, unless it is that of `note`.
     pub(super) age: Option<Age>,
-    /// For a backup, whether the policy required witnesses of it.
-    pub(super) is_witnessed: bool,
+    /// The log that the file is of.
+    pub(super) origin: Option<String>,
     pub(super) findings: Vec<Finding>,
     pub(super) caveats: Vec<String>,
 }
@@ -44,6 +45,7 @@ impl Verdict {
             }
         }
 
+        self.origin = checked.checkpoint.map(|checkpoint| checkpoint.origin);
         if self.findings.is_empty() {
             place.clone_into(&mut checked.note.place);
             self.note = Some(checked.note);
@@ -58,11 +60,13 @@ impl Verdict {
     pub(super) fn print(
         mut self,
         kind: Kind,
-        args: VerdictArgs,
+        args: &VerifyArgs,
         trust: &TrustSummary,
         output: Output,
     ) -> u8 {
-        self.caveats.extend(advice(&self.findings));
+        if kind != Kind::Backup {
+            self.caveats.extend(advice(&self.findings));
+        }
         let outside = self.outside.clone().unwrap_or_default();
         let notes = self.note.as_slice();
         let age = self
@@ -71,7 +75,10 @@ impl Verdict {
             .unwrap_or_else(|| Age::of_checkpoint(notes, &outside));
         let mut outcome = Outcome::of(&self.findings);
         if outcome == Outcome::Proved {
-            args.require_age(&age, &mut self.findings, &mut outcome);
+            let unmet = args.demands().unmet(self.origin.as_deref(), &outside);
+            add_unmet(unmet, &mut self.findings, &mut outcome);
+            args.verdict
+                .require_age(&age, &mut self.findings, &mut outcome);
         }
 
         let basis = Basis::new(outcome, (&self.findings, &self.caveats), notes, &outside);
@@ -80,18 +87,16 @@ impl Verdict {
         match (kind, outcome) {
             (Kind::Misbehaviour, Outcome::Tampered) => summary.no_answer = "No: it misbehaved",
             (Kind::Backup, _) => {
-                if self.is_witnessed {
-                    summary.vouched =
-                        "the operator, and the witnesses that your policy requires".into();
-                }
-                summary.limit("later entries, and whether the records are true");
+                LEDGER_RULES.clone_into(&mut summary.rules);
+                summary.limit("later entries");
             }
             (Kind::Timestamp, _) => summary.limit("any entry"),
             _ => (),
         }
 
         let json = || self.to_json(kind.name(), outcome, trust);
-        args.print(&summary, output, || self.details(outcome, trust), json)
+        args.verdict
+            .print(&summary, output, || self.details(outcome, trust), json)
     }
 
     fn details(&self, outcome: Outcome, trust: &TrustSummary) -> String {

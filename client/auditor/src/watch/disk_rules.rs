@@ -13,14 +13,14 @@ use super::store::Store;
 const MARK: u8 = 0xe8;
 
 /// The state of the rules in a directory, with a byte for each key that the caller marks.
-pub struct DiskRules {
+pub(crate) struct DiskRules {
     store: Store,
     expiries: Expiries,
 }
 
 impl DiskRules {
     /// Starts before the first entry, in a new directory.
-    pub fn open(path: &Path) -> Result<Self, ViewError> {
+    pub(crate) fn open(path: &Path) -> Result<Self, ViewError> {
         Ok(Self {
             store: Store::open(path)?,
             expiries: Expiries::default(),
@@ -28,25 +28,25 @@ impl DiskRules {
     }
 
     /// Checks the next entry against the rules and applies it. Expired entries must come as stubs.
-    pub fn apply(&mut self, entry: &Entry, line: &[u8]) -> Result<(), EvolveError> {
+    pub(crate) fn apply(&mut self, entry: &Entry, line: &[u8]) -> Result<(), EvolveError> {
         self.expiries.apply(&mut self.store, entry, line)?;
         Ok(self.commit_if_full()?)
     }
 
     /// Like [`DiskRules::apply`], for a stub.
-    pub fn apply_stub(&mut self, stub: &Stub) -> Result<(), EvolveError> {
+    pub(crate) fn apply_stub(&mut self, stub: &Stub) -> Result<(), EvolveError> {
         self.expiries.apply_stub(&mut self.store, stub)?;
         Ok(self.commit_if_full()?)
     }
 
     /// Returns the byte of a key.
-    pub fn mark(&self, key: &[u8]) -> Result<Option<u8>, ViewError> {
+    pub(crate) fn mark(&self, key: &[u8]) -> Result<Option<u8>, ViewError> {
         let value = self.store.get(&[&[MARK], key].concat())?;
         Ok(value.and_then(|value| value.first().copied()))
     }
 
     /// Sets the byte of a key.
-    pub fn set_mark(&mut self, key: &[u8], mark: u8) -> Result<(), ViewError> {
+    pub(crate) fn set_mark(&mut self, key: &[u8], mark: u8) -> Result<(), ViewError> {
         self.store.put(&[&[MARK], key].concat(), Some(vec![mark]));
         self.commit_if_full()
     }

@@ -246,13 +246,21 @@ async fn fingerprint_evidence(
     let subject = fingerprint.to_string();
     let mut trail = client.auditlog(&subject).await?;
     require_entries(&trail)?;
-    if !args.value {
-        return Ok((trail.evidence(&[])?, None));
+    let mut value = None;
+    if args.value {
+        value = Some(StoredValue::read(client, fingerprint, &trail, args.entry.map(Seq)).await?);
     }
 
-    let value = StoredValue::read(client, fingerprint, &trail, args.entry.map(Seq)).await?;
+    let options = args.anchors.options()?;
+    let end = client.record_end(&trail.subject, [0; 32], Some(&options));
+    let end = end.await?;
     trail = client.auditlog(&subject).await?;
-    Ok((trail.evidence(&[&value.bytes])?, Some(value)))
+    if let Some(end) = end {
+        trail.entries.retain(|event| event.entry.seq <= end);
+    }
+
+    let values = Vec::from_iter(value.as_ref().map(|value| &*value.bytes));
+    Ok((trail.evidence(&values)?, value))
 }
 
 /// Fetches the lifecycles of a subject that has no cached value.

@@ -7,7 +7,7 @@ use candor_ledger::entry::{Body, Entry, Revocation, SemanticMatch, SupersedeBy, 
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::FingerprintFields;
 use candor_ledger::ids::Seq;
-use candor_ledger::internal::is_export;
+use candor_ledger::internal::{is_end, is_export};
 use candor_ledger::policy::Policy;
 use candor_ledger::signature::Algorithm;
 use candor_ledger::time::Micros;
@@ -291,6 +291,7 @@ fn describe_event(
             let asked = describe_semantic(write.semantic.as_ref(), full);
             ("WRITE", describe_write(trail, event, write) + &asked)
         }
+        _ if is_end(&event.entry) => ("EVIDENCE", format!("client={actor}")),
         Body::ReadAsOf(_) if is_export(&event.entry) => ("EXPORT", format!("client={actor}")),
         Body::ReadAsOf(read) => {
             let as_of = match read.time {

@@ -135,7 +135,6 @@ async fn renew(
         Renewable::TlogProof(proof) => renew_tlog_proof(client, proof, options).await?,
     };
 
-    // A new checkpoint makes the old entries look current.
     ShownEntries::from_lines(old.file.lines())
         .warn_of_later_changes(client)
         .await;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use candor_audit::{StatedQuestion, VerifiedEvidence};
-use candor_client::internal::revocation_evidence;
 use candor_client::internal::{AnchorOptionsExt as _, ClientExt as _};
 use candor_client::{AnchorOptions, AuditTrail, Client, EvidenceSet};
 use candor_ledger::anchoring::AuditOptions;
@@ -19,7 +18,6 @@ pub(crate) use candor_services::files::read_certificate;
 use clap::Args;
 
 use super::duration;
-use super::later_changes::ShownEntries;
 use super::session::read_text;
 
 #[derive(Args, Clone, Debug, Default)]
@@ -65,43 +63,11 @@ impl AnchorArgs {
         client: &Client,
         evidence: Evidence,
     ) -> anyhow::Result<EvidenceFile> {
-        // Evidence has only the entries that are sealed.
-        let lines = evidence.entries.iter().map(|entry| &entry.line);
-        ShownEntries::from_lines(lines)
-            .warn_of_later_changes(client)
-            .await;
-
         if self.no_anchors {
             return Ok(evidence.into());
         }
 
         Ok(client.anchor_evidence(evidence, &self.options()?).await?)
-    }
-
-    /// Returns the evidence of a lifecycle, with what the flags ask for.
-    pub(crate) async fn prove(
-        &self,
-        client: &Client,
-        trail: AuditTrail,
-        with_contents: bool,
-    ) -> anyhow::Result<EvidenceFile> {
-        let options = self.options()?;
-        let anchors = (!self.no_anchors).then_some(&options);
-        let file = client.prove_trail(trail, with_contents, anchors).await?;
-        if let Some(warning) = credentials::warning_for_evidence(&file) {
-            eprintln!("warning: {warning}");
-        }
-        if with_contents {
-            for warning in candor_client::internal::outputs_in_cache(&file) {
-                eprintln!("warning: {warning}");
-            }
-        } else {
-            let lines = file.evidence.entries.iter().map(|entry| &entry.line);
-            ShownEntries::from_lines(lines)
-                .warn_of_later_changes(client)
-                .await;
-        }
-        Ok(file)
     }
 
     /// Returns the evidence of all cases that a subject's ID stands for, and of their revocations.
@@ -113,14 +79,18 @@ impl AnchorArgs {
     ) -> anyhow::Result<EvidenceSet> {
         let options = self.options()?;
         let anchors = (!self.no_anchors).then_some(&options);
-        let cases: Vec<_> = further.iter().chain([&first]).collect();
-        let revocations = revocation_evidence(client, &cases, anchors).await?;
+        let set = client.prove_cases(first, further, with_contents, anchors);
+        let set = set.await?;
 
-        let mut set = EvidenceSet::from(self.prove(client, first, with_contents).await?);
-        for trail in further {
-            set.push(self.prove(client, trail, with_contents).await?);
+        for file in set.files() {
+            let mut warnings = Vec::from_iter(credentials::warning_for_evidence(file));
+            if with_contents {
+                warnings.extend(candor_client::internal::outputs_in_cache(file));
+            }
+            for warning in warnings {
+                eprintln!("warning: {warning}");
+            }
         }
-        set.extend(revocations);
         Ok(set)
     }
 }

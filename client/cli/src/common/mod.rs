@@ -2,7 +2,6 @@
 
 pub(crate) mod admin;
 pub(crate) mod anchors;
-pub(crate) mod backups;
 pub(crate) mod entry_status;
 pub(crate) mod error;
 pub(crate) mod later_changes;

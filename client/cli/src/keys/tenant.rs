@@ -139,9 +139,10 @@ async fn rotate(connection: &Connection, lost: &[String]) -> anyhow::Result<Stri
         .collect();
     LostKeys::explain(Gap::ensure_no_missing_key(&missing).map_err(Into::into))?;
 
-    // Whoever has lost a key may be unable to set such a hold again.
-    if lost.is_empty() {
-        require_lasting_holds(&client).await?;
+    match require_lasting_holds(&client).await {
+        // Whoever has lost a key may be unable to set such a hold again.
+        Err(error) if !lost.is_empty() => eprintln!("warning: {error:#}"),
+        checked => checked?,
     }
 
     let next = file.next_key(ring.tenant())?;
@@ -165,7 +166,13 @@ async fn rotate(connection: &Connection, lost: &[String]) -> anyhow::Result<Stri
 
 /// Fails if a hold on a person would not cover their cases under a new key.
 async fn require_lasting_holds(client: &Client) -> anyhow::Result<()> {
-    let holds = candor_client::internal::holds_without_id(client).await?;
+    let Some(holds) = candor_client::internal::holds_without_id(client).await? else {
+        eprintln!(
+            "warning: this token may not search, so nothing checked for holds that 0.6.0 set on \
+             persons: set those again, or they miss the later cases"
+        );
+        return Ok(());
+    };
     ensure!(
         holds.is_empty(),
         "these holds know their person only under the present key, and would miss the later cases: {}. \

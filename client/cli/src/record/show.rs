@@ -390,10 +390,11 @@ impl Arguments {
             if self.contents {
                 let export = async {
                     let client = self.connection.client()?;
-                    self.anchors.prove(&client, story.trail.clone(), true).await
+                    let trails = (story.trail.clone(), Vec::new());
+                    self.anchors.prove_all(&client, trails, true).await
                 };
                 match session::block_on(export) {
-                    Ok(with_contents) => file = with_contents,
+                    Ok(with_contents) => file = with_contents.first().clone(),
                     Err(error) => eprintln!("warning: the page will not be proved: {error:#}"),
                 }
             }

@@ -26,6 +26,8 @@ mod hosts;
 mod init;
 mod local;
 mod node;
+#[cfg(feature = "server")]
+mod omissions;
 mod records;
 #[cfg(all(target_os = "linux", feature = "server"))]
 mod recovery;

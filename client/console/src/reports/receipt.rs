@@ -1,8 +1,8 @@
 //! Has the ledger record a finished report.
 
+use anyhow::Context as _;
 use candor_client::internal::{AnchorOptionsExt as _, ClientExt as _};
 use candor_client::{AnchorOptions, Client};
-use candor_ledger::ids::Seq;
 use candor_report::Bundle;
 
 /// Returns the options for the parts of a report. [`add`] warns once for all of them.
@@ -12,20 +12,12 @@ pub(super) fn anchor_options() -> AnchorOptions {
     options
 }
 
-/// Adds the receipt, and returns warnings for the sender. A ledger that cannot record, such as a
-/// read-only copy, still gives its report.
-pub(super) async fn add(client: &Client, bundle: &mut Bundle) -> anyhow::Result<Vec<String>> {
-    let mut warnings = Vec::new();
-    let last = match client.issue_report(bundle, Some(&anchor_options())).await {
-        Ok(seq) => seq,
-        Err(error) => {
-            warnings.push(format!(
-                "the report has no receipt, so anybody could change what it states, and `--require \
-                 issued` refuses it. The ledger did not record it: {error}"
-            ));
-            Seq(bundle.last)
-        }
-    };
-    warnings.extend(client.request_outside_proofs(last).await?);
-    Ok(warnings)
+/// Adds the receipt, and returns a warning for the sender if an outsider has not signed it.
+pub(super) async fn add(client: &Client, bundle: &mut Bundle) -> anyhow::Result<Option<String>> {
+    let issued = client.issue_report(bundle, Some(&anchor_options())).await;
+    let seq = issued.context(
+        "no report was written: the ledger did not record it, and a recipient refuses a report \
+         without that receipt",
+    )?;
+    Ok(client.request_outside_proofs(seq).await?)
 }

@@ -311,7 +311,10 @@ impl Rules {
         approver: &str,
     ) -> anyhow::Result<Option<Seq>> {
         // A case that is pruned could no longer expire.
-        let (Some(days), false) = (self.replica_days, self.expire) else {
+        if self.expire {
+            return Ok(None);
+        }
+        let Some(days) = self.replica_days else {
             return Ok(None);
         };
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use candor_ledger::entry::{Body, Entry};
-use candor_ledger::internal::{batch_read, is_export};
+use candor_ledger::internal::{batch_read, is_end, is_export};
 use datafusion::arrow::array::{ArrayRef, AsArray as _, ListArray, StringArray, UInt64Array};
 use datafusion::arrow::datatypes::{DataType, UInt64Type};
 use datafusion::common::exec_err;
@@ -58,7 +58,7 @@ fn function(name: &str, output: DataType, compute: fn(Entries<'_>) -> ArrayRef) 
 /// Returns the records that an entry names as read.
 fn named_records(entry: &Entry) -> Vec<u64> {
     match &entry.body {
-        Body::RecordRead(read) => vec![read.seq.0],
+        Body::RecordRead(read) if !is_end(entry) => vec![read.seq.0],
         _ => batch_read::positions(entry)
             .iter()
             .map(|seq| seq.0)

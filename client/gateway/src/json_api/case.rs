@@ -9,10 +9,10 @@ use base64::engine::general_purpose::STANDARD;
 use candor_client::internal::{ANY_KIND, search_for};
 use candor_client::internal::{
     ClientExt as _, ExportedCases, StoryExt as _, Verb, cases_to_export, other_cases,
-    outputs_in_cache, revocation_evidence,
+    outputs_in_cache,
 };
 use candor_client::{
-    AnchorOptions, AuditTrail, CaseMember, CaseSet, Client, Error, ErrorCode, EvidenceSet, Gap,
+    AnchorOptions, AuditTrail, CaseMember, CaseSet, Client, Error, ErrorCode, Gap,
 };
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::ids::Seq;
@@ -352,14 +352,8 @@ async fn get_evidence(call: ApiCall, query: EvidenceQuery) -> Result<Evidence, P
         _memory = Some(reserve_for_export(&call, further.iter().chain([&first]))?);
     }
 
-    let cases: Vec<_> = further.iter().chain([&first]).collect();
-    let revocations = revocation_evidence(client, &cases, Some(&options)).await?;
-    let prove = |trail| client.prove_trail(trail, with_contents, Some(&options));
-    let mut set = EvidenceSet::from(prove(first).await?);
-    for trail in further {
-        set.push(prove(trail).await?);
-    }
-    set.extend(revocations);
+    let set = client.prove_cases(first, further, with_contents, Some(&options));
+    let set = set.await?;
 
     let mut warnings = Vec::from_iter(set.files().find_map(credentials::warning_for_evidence));
     let left_out = left_out.iter().take(MAX_WARNINGS);

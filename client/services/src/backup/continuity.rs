@@ -9,13 +9,13 @@ use candor_ledger::note::Note;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 
+use super::branch_list::ends_of;
 use super::checkpoints::ParsedCheckpoint;
-use super::damage::{DamagedFile, catch_damage};
+use super::damage::DamagedFile;
 use super::history::{History, is_change};
 use super::location::Location;
 use super::manifest::Manifest;
 use super::published::ManifestState;
-use super::tail;
 
 /// The cluster must not write to this backup.
 #[derive(Debug, thiserror::Error)]
@@ -114,26 +114,6 @@ pub(super) async fn require_continued(
     }
 
     Ok(())
-}
-
-fn published_size(manifest: &Manifest) -> u64 {
-    let newest = manifest.generations.last();
-    newest.map_or(0, |generation| generation.entries)
-}
-
-/// Returns the checkpoints that end the newest generation and the tail, unless they are damaged.
-/// Two clusters may each have written one of them.
-pub(super) async fn ends_of(
-    location: &Location,
-    manifest: &Manifest,
-) -> anyhow::Result<Vec<ParsedCheckpoint>> {
-    let size = published_size(manifest);
-    let of_generation = ParsedCheckpoint::end_at(location, manifest, size).await;
-    let of_generation = catch_damage(of_generation)?.unwrap_or_default();
-
-    let segment = tail::newest(location, size).await?;
-    let of_tail = segment.map(|segment| segment.end().clone());
-    Ok(of_generation.into_iter().chain(of_tail).collect())
 }
 
 pub(super) async fn has_last_entries(

@@ -36,7 +36,7 @@ use super::remains::Remains;
 use super::salvage::{describe_salvage, load_values};
 use super::state::AuditState;
 use super::surviving::Surviving;
-use super::verify::{read_values, require_absent, settle_absent};
+use super::verification::{read_values, require_absent, settle_absent};
 use super::{Generation, Progress, Summary, tail};
 use crate::human::Count;
 

@@ -39,9 +39,12 @@ pub(crate) async fn in_case(
     // A stream has its words in a content of their own.
     let mut forms = [role::ANSWER_TEXT, role::ANSWER].into_iter();
     let form = forms.find(|form| readable.iter().any(|name| name == form));
-    let (Some(form), false) = (form, later.is_empty()) else {
+    let Some(form) = form else {
         return Ok(copies);
     };
+    if later.is_empty() {
+        return Ok(copies);
+    }
 
     let mut wanted = vec![Wanted::of(call.entry, [form])];
     for record in &later {

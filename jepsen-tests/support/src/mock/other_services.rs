@@ -42,6 +42,7 @@ constant_service!(GatewayService {
 constant_service!(IssueService {
     find_head(FindHeadRequest) -> FindHeadResponse = Ok(wire::FindHeadResponse::default());
     poll_round(PollRoundRequest) -> PollRoundResponse = refused();
+    record_end(RecordEndRequest) -> RecordEndResponse = refused();
     record_report(RecordReportRequest) -> RecordReportResponse = refused();
     request_round(RequestRoundRequest) -> RequestRoundResponse = refused();
 });

@@ -97,25 +97,29 @@ pub(super) fn tell(evidence: &Evidence, entries: &[&Entry], proved: &Contents) -
 }
 
 impl ShownResult {
-    /// Says in one sentence what produced it, and what became of it.
-    pub(crate) fn headline(&self) -> String {
+    /// Says what produced it, and how often it was served.
+    pub(crate) fn origin(&self) -> String {
         let served = match self.deliveries.len() {
             0 => "never served from the cache".to_owned(),
             1 => "served once".to_owned(),
             count => format!("served {count} times"),
         };
-        let ending = match self.endings.as_slice() {
-            [] => format!("cached until {}", self.expires),
-            // An erasure must not hide that the output was wrong.
-            [.., revoked, erased] if revoked.starts_with(REVOKED) && erased.starts_with(ERASED) => {
-                format!("{revoked}; {erased}")
-            }
-            [.., last] => last.clone(),
-        };
         let model = self.model();
         let hardware = self.condition("hardware_class");
         let stored = &self.stored;
-        format!("an output of {model} on hardware {hardware}, stored {stored}, {served}; {ending}")
+        format!("an output of {model} on hardware {hardware}, stored {stored}, {served}")
+    }
+
+    /// Says what became of it, unless it is still served.
+    pub(crate) fn ending(&self) -> Option<String> {
+        match self.endings.as_slice() {
+            [] => None,
+            // An erasure must not hide that the output was wrong.
+            [.., revoked, erased] if revoked.starts_with(REVOKED) && erased.starts_with(ERASED) => {
+                Some(format!("{revoked}; {erased}"))
+            }
+            [.., last] => Some(last.clone()),
+        }
     }
 
     fn condition(&self, name: &str) -> &str {

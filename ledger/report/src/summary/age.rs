@@ -79,6 +79,18 @@ impl Age {
         Some(Finding::new(Fault::PolicyNotMet, code, "the file", problem))
     }
 
+    /// Returns a finding unless the file is known to reach past this time.
+    pub fn require_after(&self, until: Micros) -> Option<Finding> {
+        let problem = format!("it is not known to reach past {}", seconds(until));
+        let finding = Finding::new(
+            Fault::OtherQuestion,
+            "range-not-covered",
+            "the file",
+            problem,
+        );
+        (self.dated.or(self.confirmed_at()) <= Some(until)).then_some(finding)
+    }
+
     /// States the age, and whose word it is.
     pub fn describe(&self, now: Micros) -> String {
         if let Some(time) = self.in_future(now).map(seconds) {
@@ -96,7 +108,7 @@ impl Age {
                 seconds(dated)
             ),
             (Some(dated), Some((names, time))) if is_well_before(dated, *time) => format!(
-                "on the operator's word; {names} cosigned it {} later",
+                "on the operator's word; {names} signed it {} later",
                 interval(dated, *time)
             ),
             (Some(_), Some((names, _))) => format!("on the word of the operator and {names}"),

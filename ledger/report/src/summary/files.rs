@@ -1,123 +1,26 @@
-//! The summaries of the files that both `candor-audit` and the browser verifier read.
+//! The summaries of complete answers and reports.
 
 use std::collections::BTreeMap;
 
-use candor_ledger::anchoring::OutsideReport;
-use candor_ledger::entry::{Body, Entry, Subject};
+use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::escape::escaped;
-use candor_ledger::evidence::{Claim, Evidence};
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{By, Coverage, IndexReport, Name};
-use candor_ledger::internal::{quoted, revocation};
+use candor_ledger::internal::quoted;
 use candor_ledger::verify::{Outcome, Report, Verdict};
-use candor_records::case::lineage::is_turn;
-use candor_records::judge::timeline::{Timeline, seconds};
-use candor_records::record::view::Record;
+use candor_records::judge::timeline::seconds;
 
 use super::age::Age;
-use super::layout::{cut, join_first};
+use super::layout::{RESULT_CHARS_MAX, cut, join_first};
 use super::question::StatedQuestion;
 use super::verdict::{Basis, Summary};
 use crate::caveats::{self, OWN_REPLAY};
-use crate::ending::{Ending, count_missing};
-use crate::entries::own_entries;
+use crate::ending::Ending;
 use crate::issuer::DEFAULT_ACTOR;
+use crate::lateness::Lateness;
 use crate::page;
 use crate::strays::EventTotals;
 use crate::verdict::{OUTDATED_COUNTS_SEPARATOR, Verification};
-
-/// The characters that an answer spends on the result.
-const RESULT_CHARS_MAX: usize = 140;
-
-/// Summarises the verdict on evidence. `kind` names the file, such as "this receipt".
-pub(crate) fn of_evidence(
-    (kind, evidence): (&str, &Evidence),
-    report: &Report,
-    outside: &OutsideReport,
-    stated: &StatedQuestion,
-) -> Summary {
-    let about = stated.describe(&quoted(&report.subject), &report.tenant);
-    let entries = own_entries(evidence);
-    let entries: Vec<_> = entries.iter().collect();
-    let ending = Ending::new(&entries, None);
-
-    let has_result = matches!(
-        Subject::parse(&evidence.subject),
-        Ok(Subject::Decision(_) | Subject::Model(_))
-    );
-    let missing = count_missing(&entries);
-    let is_extract = has_result && missing > 0;
-    let question = if is_extract {
-        format!("Is the extract of {about} that {kind} shows in the ledger, unchanged?")
-    } else {
-        format!("Is what {kind} shows about {about} in the ledger, unchanged?")
-    };
-
-    let mut described = entries.clone();
-    described.retain(|entry| !matches!(entry.body, Body::RecordRead(_)));
-    let result = match (&ending, described.as_slice()) {
-        (Some(ending), [only]) if ending.reversals.is_empty() => headline(only),
-        (None, [only]) => headline(only),
-        (Some(ending), _) if !is_extract || !ending.reversals.is_empty() => {
-            Some(describe_result(ending))
-        }
-        _ => None,
-    };
-    let mut clauses = Vec::from_iter(result.map(|result| cut(&result, RESULT_CHARS_MAX)));
-    clauses.push(describe_entries(&described, report));
-    let lead = if is_extract {
-        "Yes, but an extract does not show how it ended"
-    } else {
-        "Yes"
-    };
-    let answer = format!("{lead}: {}", clauses.join("; "));
-
-    let age = Age::of_checkpoint(&report.notes, outside);
-    let mut summary = Summary::new(question, answer, age, Basis::from_report(report, outside));
-    let is_chat = entries
-        .iter()
-        .filter_map(|entry| Record::of(entry))
-        .any(is_turn);
-    summary.unstated = stated.warning_for(&report.tenant, is_chat);
-    summary.endings.extend(ending);
-    summary.revocations = describe_revocations(&entries).unwrap_or_default();
-    if is_extract && report.outcome == Outcome::Proved {
-        summary.warnings.insert(
-            0,
-            format!("entries about it are missing before the last one shown: {missing}"),
-        );
-    }
-
-    let is_from_first = |claim: &Claim| {
-        let last = entries.last().map(|entry| entry.n);
-        matches!(claim, Claim::SubjectLifecycle { from_n: 1, to_n } if Some(*to_n) == last)
-    };
-    summary.limit(
-        match (evidence.claims.iter().any(is_from_first), has_result) {
-            (true, true) => caveats::LATER_ENTRIES,
-            (false, true) => caveats::OTHER_ENTRIES,
-            (true, false) => "later entries about it",
-            (false, false) => "other entries about it",
-        },
-    );
-    if summary.causes.is_empty() {
-        summary.causes = unproved_claims(report);
-    }
-    summary
-}
-
-/// Describes the entries, unless one of them is no revocation.
-fn describe_revocations(entries: &[&Entry]) -> Option<Vec<String>> {
-    let describe = |entry: &&Entry| {
-        let reason = quoted(&cut(revocation::reason(entry)?, RESULT_CHARS_MAX));
-        let time = seconds(entry.time);
-        let seq = entry.seq;
-        Some(format!(
-            "its answer was revoked at {time}, in entry {seq}, as {reason}"
-        ))
-    };
-    entries.iter().map(describe).collect()
-}
 
 /// Summarises the verdict on a complete answer. `matches` are the entries under its names.
 pub fn of_index(index: &IndexReport, matches: &[Entry], stated: &StatedQuestion) -> Summary {
@@ -161,12 +64,8 @@ pub fn of_index(index: &IndexReport, matches: &[Entry], stated: &StatedQuestion)
     );
 
     let age = Age::new(index.until, &report.notes, &index.outside);
-    let mut summary = Summary::new(
-        question,
-        answer,
-        age,
-        Basis::from_report(report, &index.outside),
-    );
+    let basis = Basis::from_report(report, &index.outside).with_lateness(Lateness::of(matches));
+    let mut summary = Summary::new(question, answer, age, basis);
     summary.unstated = stated.warning(&report.tenant);
     summary.covers = index.coverage.as_ref().map(Coverage::summary);
     if is_unchecked {
@@ -183,7 +82,7 @@ pub fn of_index(index: &IndexReport, matches: &[Entry], stated: &StatedQuestion)
     if has_cases && !is_by_case {
         summary.limit(caveats::UNNAMED_ENTRIES);
     }
-    add_endings(&mut summary, index_endings(matches, is_by_case));
+    add_index_endings(&mut summary, index, matches, is_by_case && !is_partial);
 
     add_own_replay(&mut summary, report);
     summary
@@ -201,9 +100,13 @@ pub fn of_report(verified: &Verification, stated: &StatedQuestion) -> Summary {
         question,
         format!("{on_file}. {on_cases}"),
         age,
-        Basis::from_report(report, outside),
+        Basis::from_report(report, outside).with_lateness(verified.lateness),
     )
     .with_contents(verified.contents.clone());
+    summary.is_extract = verified.is_extract;
+    summary.headline = report_headline(verified);
+    summary.details = vec![describe_origin(verified), verified.rules.counts.clone()];
+    summary.rules.clone_from(&verified.rules.verdict);
     summary.halves = Some((on_file, on_cases));
     summary.lacks_receipt = verified.issued.is_none() && report.outcome == Outcome::Proved;
     summary.unstated = stated.warning_for(&report.tenant, verified.has_keyed_scope);
@@ -294,6 +197,7 @@ fn report_question(verified: &Verification, stated: &StatedQuestion) -> String {
 fn answer_on_report(verified: &Verification) -> String {
     let mut lead = match &verified.issued {
         Some(entry) => format!("Yes, unchanged since {}", describe_issue(verified, entry)),
+        None if verified.is_extract => "An extract, genuine as to its records".to_owned(),
         None => "Yes, as to its records".to_owned(),
     };
     if verified.ends_early {
@@ -308,6 +212,47 @@ fn answer_on_report(verified: &Verification) -> String {
         );
     }
 
+    format!("{lead}. {}", count_cases(verified))
+}
+
+/// Says in a few words what happened in the report's cases.
+fn report_headline(verified: &Verification) -> String {
+    let count = page::count(verified.case_count, "case");
+    if verified.is_extract {
+        return format!("An extract of {count}, which does not show how any ended");
+    }
+
+    let endings = &verified.endings;
+    let changed = endings.iter().filter(|ending| !ending.reversals.is_empty());
+    let happened = match (endings.as_slice(), changed.count()) {
+        ([only], _) if verified.case_count == 1 => {
+            cut(&escaped(&only.text).to_string(), RESULT_CHARS_MAX)
+        }
+        (_, 0) => count,
+        (_, changed) => format!("{count}, {changed} of them overridden or retracted"),
+    };
+    let unfinished = if verified.ends_early {
+        "; its period had not ended"
+    } else {
+        ""
+    };
+    let as_of = seconds(verified.as_of.unwrap_or_default());
+    format!("As of {as_of}: {happened}{unfinished}")
+}
+
+/// Says who issued the report, and how many cases it has.
+fn describe_origin(verified: &Verification) -> String {
+    let count = count_cases(verified);
+    match &verified.issued {
+        Some(entry) => format!(
+            "Unchanged since {}. {count}",
+            describe_issue(verified, entry)
+        ),
+        None => count,
+    }
+}
+
+fn count_cases(verified: &Verification) -> String {
     let cases = page::count(verified.case_count, "case");
     let count = match (verified.unproved_list, verified.case_count) {
         (Some(_), _) => format!("It lists {cases}"),
@@ -315,7 +260,7 @@ fn answer_on_report(verified: &Verification) -> String {
         (None, _) => format!("There are exactly {cases}"),
     };
     let so_far = if verified.ends_early { " so far" } else { "" };
-    format!("{lead}. {count}{so_far}")
+    format!("{count}{so_far}")
 }
 
 /// Says who had the ledger record the report, and when.
@@ -376,23 +321,45 @@ fn describe_events(totals: &EventTotals) -> String {
     )
 }
 
-/// Returns how the cases and models among the matches ended.
-fn index_endings(matches: &[Entry], is_by_case: bool) -> Vec<Ending> {
+/// Adds how the cases and models among the matches ended, as far as the file proves that.
+fn add_index_endings(
+    summary: &mut Summary,
+    index: &IndexReport,
+    matches: &[Entry],
+    has_whole_cases: bool,
+) {
     let mut subjects = BTreeMap::<_, Vec<_>>::new();
     for entry in matches {
         subjects.entry(&entry.subject).or_default().push(entry);
     }
 
-    // Another name need not list a case's reviews, so it cannot show that a decision stood.
-    subjects
+    // Another name than its own need not list a case's reviews.
+    let all = subjects
         .values()
-        .filter_map(|entries| Ending::new(entries, None))
-        .filter(|ending| {
-            is_by_case
-                || matches!(ending.subject, Subject::Model(_))
-                || !ending.reversals.is_empty()
-        })
-        .collect()
+        .filter_map(|entries| Ending::new(entries, None));
+    let (whole, partial): (Vec<_>, Vec<_>) = all.partition(|ending| match ending.subject {
+        Subject::Model(_) => index.until.is_some() && ending.missing == 0,
+        _ => has_whole_cases,
+    });
+
+    if let ([only], [], Some(until)) = (whole.as_slice(), partial.as_slice(), index.until) {
+        let ending = cut(&escaped(&only.text).to_string(), RESULT_CHARS_MAX);
+        summary.details = vec![summary.answer.clone()];
+        summary.headline = format!("As of {}: {ending}", seconds(until));
+    }
+    add_endings(summary, whole);
+
+    let mut changed = partial.iter().filter(|ending| !ending.reversals.is_empty());
+    if let Some(first) = changed.next() {
+        let others = match changed.count() {
+            0 => String::new(),
+            count => format!(", as have {count} more"),
+        };
+        let subject = quoted(&first.subject.to_string());
+        summary.warnings.push(format!(
+            "{subject} has a later change, such as a reviewer's override or a retraction{others}"
+        ));
+    }
 }
 
 /// Ends the answer with the only ending, or else with the first that was changed.
@@ -438,68 +405,6 @@ fn describe_names(names: &[Name]) -> String {
     names.join(" or ")
 }
 
-fn describe_entries(entries: &[&Entry], report: &Report) -> String {
-    let kind = |entry: &Entry| match &entry.body {
-        Body::RecordAdd(body) => escaped(&body.kind).to_string(),
-        _ => entry.op().to_string(),
-    };
-    match entries {
-        [] => join_first(report.claims.iter().map(|claim| claim.statement.clone())),
-        [entry] => {
-            let time = seconds(entry.time);
-            let actor = escaped(&entry.actor);
-            let kind = kind(entry);
-            let content = describe_body(entry);
-            format!("1 entry, dated {time}, by {actor}: {kind}{content}")
-        }
-        [first, .., last] => format!(
-            "{} entries, dated {} to {}: {}",
-            entries.len(),
-            seconds(first.time),
-            seconds(last.time),
-            join_first(entries.iter().copied().map(kind))
-        ),
-    }
-}
-
 fn describe_result(ending: &Ending) -> String {
     format!("the result shown is \"{}\"", escaped(&ending.text))
-}
-
-/// Returns what a record says, in the words of a timeline.
-fn headline(entry: &Entry) -> Option<String> {
-    let mut timeline = Timeline::default();
-    timeline.entries.push(entry);
-    let chapters = timeline.chapters();
-    Some(escaped(&chapters.first()?.steps.first()?.headline).to_string())
-}
-
-/// Returns an attestation's result.
-fn describe_body(entry: &Entry) -> String {
-    match &entry.body {
-        Body::Verify(attestation) => format!(
-            ", in which an auditor attests: {}",
-            attestation.result.in_words()
-        ),
-        _ => String::new(),
-    }
-}
-
-/// Explains a failure that has no finding.
-fn unproved_claims(report: &Report) -> Vec<String> {
-    if report.claims.is_empty() {
-        return vec!["the file makes no claim".to_owned()];
-    }
-
-    let mut claims: Vec<_> = report.claims.iter().collect();
-    claims.retain(|claim| claim.judgement.verdict != Verdict::Proved);
-    claims.sort_by_key(|claim| claim.judgement.verdict != Verdict::Refuted);
-    claims
-        .into_iter()
-        .map(|claim| {
-            let verdict = claim.judgement.verdict.in_words();
-            let reasons = claim.judgement.reasons.join("; ");
-            format!("{reasons}, so this claim is {verdict}: {}", claim.statement)
-        })
-        .collect()
 }

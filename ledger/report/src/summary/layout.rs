@@ -6,6 +6,9 @@ const LINE_CHARS: usize = 190;
 /// One item is cut beyond this many characters.
 pub(super) const ITEM_CHARS_MAX: usize = 300;
 
+/// The characters that an answer spends on the result.
+pub(super) const RESULT_CHARS_MAX: usize = 140;
+
 /// The lengths of a SHA-256 hash in base64 without its padding, and in hex.
 const HASH_LENS: [usize; 2] = [43, 64];
 

@@ -54,7 +54,7 @@ fn an_unknown_caveat_keeps_its_words_and_an_unknown_limit_comes_first() {
     summary.limit(Caveat::LinkedEvidence.text());
     summary.limit("something new");
     assert_eq!(
-        lines(&summary)[4..],
+        lines(&summary)[6..],
         [
             "not covered|something new; linked evidence files; flaws in the cryptography",
             "note|the rules changed"
@@ -63,11 +63,12 @@ fn an_unknown_caveat_keeps_its_words_and_an_unknown_limit_comes_first() {
 }
 
 #[test]
-fn a_failure_leads_with_its_gravest_cause_and_gives_no_answer() {
+fn a_failure_says_so_first_and_then_gives_its_gravest_cause() {
     let mut findings = vec![Finding::new(Fault::PolicyNotMet, "mild", "a", "unmet"); 3];
     findings.push(Finding::new(Fault::Tampered, "grave", "b", "x".repeat(999)));
     let lines = lines(&summary(&findings, &[]));
-    assert!(lines[0].starts_with("problem|b: xx") && lines[0].ends_with("[grave]"));
+    assert_eq!(lines[0], "genuine|No: it contradicts what was signed");
+    assert!(lines[3].starts_with("problem|b: xx") && lines[3].ends_with("[grave]"));
     assert!(!lines.concat().contains("Yes"), "{lines:?}");
 }
 

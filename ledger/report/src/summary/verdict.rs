@@ -12,22 +12,29 @@ use candor_ledger::verify::{Finding, NoteReport, Outcome, Report};
 
 use super::age::Age;
 use super::layout::{ITEM_CHARS_MAX, brief, cut, pack};
-use super::vouching;
+use super::{refusal, vouching};
 use crate::contents::ShownContents;
 use crate::ending::Ending;
+use crate::lateness::Lateness;
 
-/// The greatest number of lines in a summary, with the outcome. A report has one more on its cases,
-/// and a page without a receipt one more that says so.
-pub(crate) const LINES_MAX: usize = 8;
+/// The characters that follow a label in a line of 120.
+pub const LINE_CHARS_MAX: usize = 106;
 
-/// The lines of every success: question, answer, who vouches, age and outcome.
-const FIXED_LINES: usize = 5;
+/// The greatest number of lines in a summary, with the outcome, before long ones are wrapped.
+#[cfg(test)]
+pub(super) const LINES_MAX: usize = 14;
+
+const GENUINE: &str = "Yes: the keys that you trust signed it, and it is unchanged";
+const ONLY_RECORDS: &str =
+    "Only its records: it has no receipt, so anybody could have changed its names and texts";
+const REVOKED: &str = "Its answer was revoked. ";
+const NOT_JUDGED: &str = "Not judged: that takes a report, which has the approvals";
 
 /// The characters that a cause leaves for its code.
 const CODE_CHARS_MAX: usize = 40;
 
 /// The lines that limits and warnings share, and the most that either takes.
-const SHARED_LINES: usize = LINES_MAX - FIXED_LINES;
+const SHARED_LINES: usize = 3;
 const OWN_LINES_MAX: usize = 2;
 
 /// The number of causes that a failure shows.
@@ -45,6 +52,7 @@ pub struct Basis<'a> {
     caveats: &'a [String],
     notes: &'a [NoteReport],
     outside: &'a OutsideReport,
+    lateness: Lateness,
 }
 
 /// A verdict in few words. Untrusted text in it is escaped.
@@ -59,6 +67,16 @@ pub struct Summary {
     pub unstated: Option<String>,
     /// The answer. It is shown only if the outcome is "proved".
     pub answer: String,
+    /// What happened, in a few words. It is shown only if the outcome is "proved", as are the next three.
+    pub headline: String,
+    /// The rest of the answer.
+    pub details: Vec<String>,
+    /// Whether the rules were kept, with the reason if they were not.
+    pub rules: String,
+    /// Whether the file does not prove how its cases or outputs ended.
+    pub is_extract: bool,
+    /// Why the file is not accepted, in everyday words.
+    refusal: String,
     /// For a report, the two halves of `answer`: on the file, and on whether its cases kept the rules.
     pub(super) halves: Option<(String, String)>,
     /// Whether anybody could have changed some of what the file shows.
@@ -103,7 +121,14 @@ impl<'a> Basis<'a> {
             caveats,
             notes,
             outside,
+            lateness: Lateness::default(),
         }
+    }
+
+    /// Adds how late the verdict's records were made.
+    #[must_use]
+    pub fn with_lateness(self, lateness: Lateness) -> Self {
+        Self { lateness, ..self }
     }
 
     pub(super) fn from_report(report: &'a Report, outside: &'a OutsideReport) -> Self {
@@ -132,6 +157,11 @@ impl Summary {
             outcome: basis.outcome,
             question,
             unstated: None,
+            headline: answer.strip_prefix("Yes: ").unwrap_or(&answer).to_owned(),
+            details: Vec::new(),
+            rules: NOT_JUDGED.to_owned(),
+            is_extract: false,
+            refusal: refusal::describe(basis.outcome, basis.findings),
             answer,
             no_answer: match basis.outcome {
                 Outcome::Tampered => "None: this contradicts what was signed. Do not rely on it",
@@ -152,7 +182,7 @@ impl Summary {
             revocations: Vec::new(),
             contents: ShownContents::default(),
             covers: None,
-            vouched: vouching::describe(basis.outside),
+            vouched: vouching::describe(basis.outside, basis.lateness),
             parties: vouching::parties(basis.outside),
             age,
             causes: causes(basis.findings),
@@ -172,13 +202,14 @@ impl Summary {
         }
 
         if !other.revocations.is_empty() {
+            if !self.is_extract && !self.headline.starts_with(REVOKED) {
+                self.headline.insert_str(0, REVOKED);
+            }
             self.warnings.splice(..0, other.revocations);
             return self.limit("that the revocation is of an answer in this case");
         }
 
-        let answer = other.full_answer();
-        let answer = answer.strip_prefix("Yes: ").unwrap_or(&answer);
-        let case = format!("{}: {answer}", quoted(subject));
+        let case = format!("{}: {}", quoted(subject), other.headline);
         if self.covers.is_none() {
             let limit = "that its cases belong together, and that there are no others";
             self.limits.push((Weight::Particular, limit.to_owned()));
@@ -210,53 +241,94 @@ impl Summary {
         self.limits.push(limit);
     }
 
-    /// Returns the lines that precede the outcome: fewer than [`LINES_MAX`]. `details` names where
-    /// the reader finds the rest, such as "--verbose".
+    /// Returns the lines that precede the outcome. The first two have at most [`LINE_CHARS_MAX`]
+    /// characters. `details` names where the reader finds the rest, such as "--verbose".
     pub fn lines(&self, now: Micros, details: &str) -> Vec<Line> {
-        let question = ("question", cut(&self.question, ITEM_CHARS_MAX));
         if self.outcome != Outcome::Proved {
-            let causes = self
-                .causes
-                .iter()
-                .take(CAUSES_MAX)
-                .map(|cause| brief(cause));
-            let omitted = self.causes.len().saturating_sub(CAUSES_MAX);
-            let mut lines = labelled("problem", (causes.collect(), omitted), details);
-            lines.extend([question, ("answer", self.no_answer.to_owned())]);
-            lines.extend(labelled("note", pack(&self.notes, 1), details));
-            return lines;
+            return self.lines_of_failure(details);
         }
 
-        let warnings = self.other_warnings();
-        let label = if warnings.is_empty() {
+        let genuine = if self.lacks_receipt {
+            ONLY_RECORDS
+        } else {
+            GENUINE
+        };
+        let headline = brief(&self.headline);
+        let mut further: Vec<_> = self.details.iter().map(|detail| brief(detail)).collect();
+        let mut answer = headline.clone();
+        if headline.chars().count() > LINE_CHARS_MAX {
+            answer = cut(&headline, LINE_CHARS_MAX - "..".len());
+            further.insert(0, headline);
+        }
+
+        // With one ending, the answer has it already.
+        if self.endings.len() > 1 {
+            further.extend(self.ending.as_deref().map(brief));
+        }
+        let counts = self.contents.counts;
+        further.extend(counts.describe(self.contents.is_issued).map(|contents| {
+            if counts.has_texts() {
+                format!("{contents} (see {details})")
+            } else {
+                contents
+            }
+        }));
+        further.retain(|detail| !detail.is_empty());
+
+        let mut lines = vec![
+            ("genuine", genuine.to_owned()),
+            ("answer", answer),
+            ("rules kept", brief(&self.rules)),
+        ];
+        if !further.is_empty() {
+            lines.push(("details", further.join(". ")));
+        }
+        lines.push(("question", cut(&self.question, ITEM_CHARS_MAX)));
+        lines.extend(
+            self.covers
+                .as_deref()
+                .map(|covers| ("covers", brief(covers))),
+        );
+        lines.push(("vouched by", brief(&self.vouched)));
+        lines.push(("age", brief(&self.age.describe(now))));
+        lines.extend(self.lines_of_limits(details));
+        lines
+    }
+
+    fn lines_of_failure(&self, details: &str) -> Vec<Line> {
+        let (answer, advice) = self
+            .no_answer
+            .split_once(". ")
+            .unwrap_or((self.no_answer, ""));
+        let mut lines = vec![
+            ("genuine", self.refusal.clone()),
+            ("answer", answer.to_owned()),
+            ("rules kept", "Not judged".to_owned()),
+        ];
+
+        let causes = self.causes.iter().take(CAUSES_MAX);
+        let causes = causes.map(|cause| brief(cause)).collect();
+        let omitted = self.causes.len().saturating_sub(CAUSES_MAX);
+        lines.extend(labelled("problem", (causes, omitted), details));
+        if !advice.is_empty() {
+            lines.push(("advice", advice.to_owned()));
+        }
+        lines.push(("question", cut(&self.question, ITEM_CHARS_MAX)));
+        lines.extend(labelled("note", pack(&self.notes, 1), details));
+        lines
+    }
+
+    /// Returns what is not covered, and the warnings. At least one line is left for the former.
+    fn lines_of_limits(&self, details: &str) -> Vec<Line> {
+        let label = if self.other_warnings().is_empty() {
             "note"
         } else {
             "warning"
         };
+        let remarks = pack(&self.remarks(), OWN_LINES_MAX);
+        let room = OWN_LINES_MAX.min(SHARED_LINES - remarks.0.len());
 
-        let shared = if self.covers.is_some() {
-            SHARED_LINES - 1
-        } else {
-            SHARED_LINES
-        };
-        // At least one line is left for the limits.
-        let remarks = pack(&self.remarks(), OWN_LINES_MAX.min(shared - 1));
-        let room = OWN_LINES_MAX.min(shared - remarks.0.len());
-
-        let mut answer = self.answer_on_file();
-        if self.contents.counts.has_texts() {
-            answer = format!("{answer} (see {details})");
-        }
-
-        let mut lines = Vec::from_iter(self.leading_line());
-        lines.extend([question, ("answer", answer)]);
-        lines.extend(self.line_on_cases());
-        if let Some(covers) = &self.covers {
-            lines.push(("covers", brief(covers)));
-        }
-        lines.push(("vouched by", brief(&self.vouched)));
-        lines.push(("age", brief(&self.age.describe(now))));
-        lines.extend(labelled("not covered", pack(&self.limits(), room), details));
+        let mut lines = labelled("not covered", pack(&self.limits(), room), details);
         lines.extend(labelled(label, remarks, details));
         lines
     }
@@ -406,15 +478,19 @@ fn causes(findings: &[Finding]) -> Vec<String> {
 
 fn warnings(basis: &Basis<'_>) -> Vec<String> {
     let mut warnings = basis.outside.clock_warnings.clone();
+    if let Some(delay) = basis.lateness.describe(0) {
+        let warning =
+            format!("records were made up to {delay} after their events, as in an import");
+        warnings.insert(0, warning);
+    }
+
     let is_witnessed = basis.outside.witnessed >= Some(basis.outside.needed);
     if !is_witnessed && basis.notes.iter().any(|note| note.one_machine) {
         warnings.push("under your policy, one compromised machine could have made this".to_owned());
     }
     if let Some(early) = basis.notes.iter().find_map(|note| note.early.first()) {
         let early = escaped(early);
-        warnings.push(format!(
-            "a checkpoint is dated after its cosignature by {early}"
-        ));
+        warnings.push(format!("the ledger dates it after {early} had signed it"));
     }
     warnings
 }

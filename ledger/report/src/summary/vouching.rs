@@ -8,10 +8,11 @@ use candor_ledger::policy::Caveat;
 use candor_records::judge::timeline::seconds;
 
 use super::layout::join_first;
+use crate::lateness::Lateness;
 
 /// Names those who vouch, and says when they saw the records.
-pub(super) fn describe(outside: &OutsideReport) -> String {
-    match when(outside) {
+pub(super) fn describe(outside: &OutsideReport, lateness: Lateness) -> String {
+    match when(outside, lateness) {
         Some(when) => format!("{}; {when}", parties(outside)),
         None => parties(outside),
     }
@@ -36,7 +37,7 @@ pub(super) fn parties(outside: &OutsideReport) -> String {
     }
 
     for (verb, list) in [
-        ("replayed by the checker", &outside.checkers),
+        ("checked in full by", &outside.checkers),
         ("time-stamped by", &outside.timestamps),
         ("consistent with", &outside.known),
     ] {
@@ -61,16 +62,25 @@ pub(super) fn parties(outside: &OutsideReport) -> String {
     }
 }
 
-/// Says by when outsiders had seen the records, and how long after their dates.
-fn when(outside: &OutsideReport) -> Option<String> {
+/// Says by when outsiders had seen the records, and how long after their events.
+fn when(outside: &OutsideReport, lateness: Lateness) -> Option<String> {
     let seen = outside.records_seen?;
     let records = match seen.before {
         Some(seq) => format!("the records before entry {seq}"),
         None => "the records".to_owned(),
     };
-    let delay = match &outside.clock_gap {
-        Some(gap) => format!("up to {} after its date", interval(gap.dated, gap.seen)),
-        None => format!("within {} min of its date", CLOCK_TOLERANCE_MS / 60_000),
+    let gap = outside.clock_gap.as_ref();
+    let unseen_micros = gap.map_or(0, |gap| gap.seen.0.saturating_sub(gap.dated.0));
+    let delay = match (lateness.describe(unseen_micros), gap) {
+        (Some(delay), _) => format!("up to {delay} after its event"),
+        (None, Some(gap)) => format!(
+            "up to {} after it was recorded",
+            interval(gap.dated, gap.seen)
+        ),
+        (None, None) => format!(
+            "within {} min of being recorded",
+            CLOCK_TOLERANCE_MS / 60_000
+        ),
     };
     let by = seconds(seen.by);
     Some(format!(

@@ -152,7 +152,7 @@ fn assert_states_nothing_forged(verdict: &Summary, honest: &Summary) {
 }
 
 #[test]
-fn an_edited_report_is_refused_or_its_verdict_leads_with_the_missing_receipt() {
+fn an_edited_report_is_refused_or_in_an_older_layout_states_nothing_forged() {
     for (seed, is_witnessed) in [(1, false), (2, true)] {
         let mut rng = Rng::seed_from_u64(seed);
         let mut chat = Conversation::new(seed, &mut rng);
@@ -179,11 +179,14 @@ fn an_edited_report_is_refused_or_its_verdict_leads_with_the_missing_receipt() {
             }
 
             report.issued = None;
+            assert!(accept(&report, &policy, false).is_none());
+            report.layout = 4;
+            report.unverified.issuer = None;
             assert!(accept(&report, &policy, true).is_none());
             let mut accepted = 0;
             for other in edited_reports(&report, &mut rng) {
                 if let Some(verdict) = accept(&other, &policy, false) {
-                    assert_eq!(lines(&verdict)[0].0, "no receipt");
+                    assert!(lines(&verdict)[0].1.starts_with("Only its records"));
                     assert_states_nothing_forged(&verdict, &honest);
                     accepted += 1;
                 }
@@ -191,6 +194,42 @@ fn an_edited_report_is_refused_or_its_verdict_leads_with_the_missing_receipt() {
             assert!(accepted > 0);
         }
     }
+}
+
+#[test]
+fn no_report_without_its_last_entries_is_proved_with_another_ending_in_any_layout() {
+    let mut chat = Conversation::new(0, &mut Rng::seed_from_u64(4));
+    let decision = json!({"model": "helper", "prediction": "approved"});
+    let review = json!({"reviewer": "kim", "action": "override", "prediction": "declined"});
+    let last = [("decision", decision), ("review", review)]
+        .map(|(kind, fields)| chat.ledger.add("app", "decision:chat", kind, &fields));
+    chat.ledger.finish();
+    let policy = chat.ledger.indexed.policy();
+
+    let mut endings = 0;
+    let mut extracts = 0;
+    for hidden in [&[][..], &last[1..], &last] {
+        let mut reports = Vec::from(chat.reports(hidden));
+        reports.push(chat.access_report(hidden).0);
+        for (mut report, layout) in reports
+            .into_iter()
+            .flat_map(|report| (1..=7).map(move |layout| (report.clone(), layout)))
+        {
+            report.layout = layout;
+            report.outside = outside(&chat.ledger, true).render();
+            let Some(verdict) = accept(&report, &policy, false) else {
+                continue;
+            };
+
+            assert!(layout < 5, "it has no receipt");
+            extracts += usize::from(verdict.is_extract);
+            for ending in verdict.endings() {
+                assert!(ending.text.contains("declined"), "{}", ending.text);
+                endings += 1;
+            }
+        }
+    }
+    assert!(endings > 0 && extracts > 0, "{endings}, {extracts}");
 }
 
 #[test]
@@ -229,7 +268,7 @@ fn no_verdict_on_edited_evidence_or_its_timeline_gives_the_changed_value() {
         StatedTexts::default(),
     );
     let verdict = check(&file, Some(&page.render(&file).unwrap()));
-    assert_eq!(lines(&verdict)[0].0, "question");
+    assert!(lines(&verdict)[1].1.starts_with("An extract"));
     assert!(
         verdict
             .limits()

@@ -11,6 +11,7 @@ pub use crate::audit::anchoring::report::Observations;
 pub use crate::audit::anchoring::silence::Silences;
 pub use crate::audit::contents::{cipher, output, packing, piece};
 pub use crate::audit::evidence::disclosed::{export_request_id, is_export};
+pub use crate::audit::evidence::end::{END_SEQ, END_SIZE, is_end, parts_digest};
 pub use crate::audit::index::expiries::ProvedExpiries;
 pub use crate::audit::index::verdict::{not_recomputed, recomputers};
 pub use crate::audit::verify::contents::UNBOUND_CAVEAT;

@@ -430,7 +430,7 @@ impl<E: Env> Api<E> {
     }
 }
 
-fn no_entries() -> ApiError {
+pub(super) fn no_entries() -> ApiError {
     ApiError::new(ErrorCode::UnknownFingerprint, "the subject has no entries")
 }
 

@@ -1,22 +1,25 @@
-//! `candor.record.v1.IssueService`: a report's receipt, and the outside proofs of any file.
+//! `candor.record.v1.IssueService`: a report's receipt, the end of evidence, and the outside proofs
+//! of any file.
 
 use std::time::Duration;
 
 use candor_ledger::entry::reserved;
 use candor_ledger::ids::Seq;
 use candor_ledger::internal::issued;
-use candor_ledger::rules::{Index, Key, Prefix};
+use candor_ledger::rules::{self, Index, Key, Operation, Prefix};
 use candor_proto::audit_v1::Acknowledgement;
 use candor_proto::record_v1::issue_service_server::IssueService;
 use candor_proto::record_v1::{
-    FindHeadRequest, FindHeadResponse, PollRoundRequest, PollRoundResponse, RecordReportRequest,
-    RecordReportResponse, RequestRoundRequest, RequestRoundResponse, RoundState,
+    FindHeadRequest, FindHeadResponse, PollRoundRequest, PollRoundResponse, RecordEndRequest,
+    RecordEndResponse, RecordReportRequest, RecordReportResponse, RequestRoundRequest,
+    RequestRoundResponse, RoundState,
 };
 use tokio::time::timeout_at;
 
+use super::audit::no_entries;
 use super::cache::ProofOptions;
 use super::call::Call;
-use super::{Api, Rounds};
+use super::{Api, Rounds, convert};
 use crate::api::drain::wait_for_stop;
 use crate::env::Env;
 use crate::env::gate::WriteGate;
@@ -31,8 +34,37 @@ impl<E: Env> Api<E> {
         call: &Call,
         request: RecordReportRequest,
     ) -> Result<RecordReportResponse, ApiError> {
-        let digest = <[u8; 32]>::try_from(&*request.digest)
-            .map_err(|_| ApiError::field("digest", "expected 32 bytes"))?;
+        let operation = issued::operation(&digest(&request.digest)?);
+        let seq = self.issue(call, &request.request_id, operation).await?;
+        Ok(RecordReportResponse { seq })
+    }
+
+    async fn record_end(
+        &self,
+        call: &Call,
+        request: RecordEndRequest,
+    ) -> Result<RecordEndResponse, ApiError> {
+        let subject = convert::subject(&request.subject, "subject")?;
+        let operation = issued::end_operation(&subject, digest(&request.digest)?)
+            .ok_or_else(|| ApiError::field("subject", "is no case, model or fingerprint"))?;
+
+        // Whoever may only read must not bring a subject into being.
+        self.cluster.require_ready_leader().await?;
+        let tenant = &call.principal.tenant;
+        rules::lifecycle(&*self.ledger.state.read(), tenant, &subject)?.ok_or_else(no_entries)?;
+        self.require_lifecycle_in_period(call, &subject).await?;
+
+        let seq = self.issue(call, &request.request_id, operation).await?;
+        Ok(RecordEndResponse { seq })
+    }
+
+    /// Appends an entry for a file, and returns its position.
+    async fn issue(
+        &self,
+        call: &Call,
+        request_id: &str,
+        operation: Operation,
+    ) -> Result<u64, ApiError> {
         if self.is_unwritten_copy() {
             let message =
                 "this directory was copied or moved, and an entry could start a second history";
@@ -40,12 +72,9 @@ impl<E: Env> Api<E> {
         }
 
         let stage = ProofOptions::new(0, 0, Acknowledgement::Committed).stage;
-        let operation = issued::operation(&digest);
-        let submitted = self
-            .submit(call, &request.request_id, operation, stage)
-            .await?;
+        let submitted = self.submit(call, request_id, operation, stage).await?;
         let (recorded, _) = self.describe_entry(submitted, None)?;
-        Ok(RecordReportResponse { seq: recorded.seq })
+        Ok(recorded.seq)
     }
 
     #[expect(clippy::unused_async, reason = "`methods!` awaits every method")]
@@ -152,9 +181,16 @@ impl<E: Env> Api<E> {
     }
 }
 
+fn digest(bytes: &[u8]) -> Result<[u8; 32], ApiError> {
+    bytes
+        .try_into()
+        .map_err(|_| ApiError::field("digest", "expected 32 bytes"))
+}
+
 methods! {
     impl IssueService in "candor.record.v1";
     record_report(RecordReportRequest) -> RecordReportResponse;
+    record_end(RecordEndRequest) -> RecordEndResponse;
     request_round(RequestRoundRequest) -> RequestRoundResponse;
     poll_round(PollRoundRequest) -> PollRoundResponse;
     find_head(FindHeadRequest) -> FindHeadResponse;

@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 
 use candor_ledger::entry::{Body, Entry, Subject, tenant};
 use candor_ledger::index::Event;
-use candor_ledger::internal::{batch_read, expiry, issued};
+use candor_ledger::internal::{batch_read, expiry, is_end, issued};
 use candor_ledger::rules::{self, Index, privileged, roles, settings};
 
 use super::Api;
@@ -20,7 +20,7 @@ use crate::error::{ApiError, ErrorCode};
 
 /// The methods that enforce a period, or return nothing of a tenant's entries. Any other is denied,
 /// so that a new method is closed by default.
-const METHODS: [&str; 19] = [
+const METHODS: [&str; 20] = [
     "batch_find",
     "batch_read",
     "find",
@@ -37,6 +37,7 @@ const METHODS: [&str; 19] = [
     "list_lifecycle",
     "list_range",
     "read_content",
+    "record_end",
     "record_report",
     "request_round",
     "search",
@@ -88,6 +89,7 @@ pub(super) fn require_enforced(principal: &Principal, call: &str) -> Result<(), 
 pub(super) fn allows(principal: &Principal, entry: &Entry) -> bool {
     let is_own_read = entry.actor == principal.actor
         && (matches!(entry.body, Body::RecordRead(_))
+            || is_end(entry)
             || !batch_read::positions(entry).is_empty()
             || issued::digest_in(entry).is_some());
     principal.period.as_ref().is_none_or(|period| {
@@ -175,7 +177,7 @@ impl<E: Env> Api<E> {
         while let Some(seq) = next {
             let entry = parse_entry(&self.read_entry(call, seq).await?)?;
             let is_follow_up = entry.subject_prev.is_some()
-                && matches!(entry.body, Body::RecordRead(_) | Body::Erase(_));
+                && (matches!(entry.body, Body::RecordRead(_) | Body::Erase(_)) || is_end(&entry));
             if is_follow_up || allows(principal, &entry) {
                 has_event |= Event::of(&entry).is_some();
             } else if entry.time > *period.end() && is_sequel(&entry) {

@@ -3,25 +3,22 @@
 use std::collections::BTreeMap;
 
 use anyhow::{bail, ensure};
-use candor_ledger::entry::{Body, Entry, MemberChange};
 use candor_ledger::internal::recovery::Recoveries;
 use candor_ledger::policy::Policy;
 use candor_macros::compiled_once;
 
-use super::{Branch, Branches, MAIN, last_restore, name_at, name_of};
+use super::{Branch, Branches, MAIN, name_at, name_of};
+use crate::backup::branch_list::has_member_of;
 use crate::recovery::{FollowedPolicy, follow};
 
 impl Branches {
     /// Returns the branch whose nodes a policy names.
     pub fn of_policy(&self, policy: &Policy) -> &Branch {
-        let Some(members) = policy.members() else {
+        if policy.members().is_none() {
             return self.last_written();
-        };
+        }
 
-        let has_member = |branch: &&Branch| {
-            let own = branch.own_cosigners();
-            members.iter().any(|member| own.contains(&member.key))
-        };
+        let has_member = |branch: &&Branch| has_member_of(&branch.changes, policy);
         self.later.iter().rfind(has_member).unwrap_or(&self.main)
     }
 
@@ -187,20 +184,5 @@ impl Branch {
             .iter()
             .filter_map(|restore| name_of(restore, &self.changes));
         self.name != other.name && (other.name == MAIN || lineage.any(|name| name == other.name))
-    }
-
-    /// Returns the keys of the nodes that have joined since its restore, which no other branch has.
-    fn own_cosigners(&self) -> Vec<[u8; 32]> {
-        let first = last_restore(&self.changes).map(|restore| restore.seq);
-        let mut keys = Vec::new();
-        for change in &self.changes {
-            if let Ok(entry) = Entry::parse(&change.entry)
-                && Some(entry.seq) >= first
-                && let Body::Member(MemberChange::Join(member)) = entry.body
-            {
-                keys.push(member.cosigner);
-            }
-        }
-        keys
     }
 }

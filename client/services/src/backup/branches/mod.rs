@@ -16,13 +16,15 @@ use std::fmt;
 use anyhow::Context as _;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::escape::escaped;
-use candor_ledger::internal::recovery::{Recoveries, Recovery};
+use candor_ledger::internal::recovery::Recovery;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_macros::compiled_once;
 
+use super::branch_list::{
+    LIST, ends_of, folder, last_restore, later_branches, names, read_changes,
+};
 use super::checkpoints::ParsedCheckpoint;
-use super::continuity::ends_of;
 use super::directory::Writer;
 use super::history::History;
 use super::location::Location;
@@ -36,9 +38,7 @@ pub(super) mod rivals;
 pub(super) mod writer;
 
 const MAIN: &str = "main";
-const LIST: &str = "branches";
 const RESTORED: &str = "branches-restored";
-const FOLDER_PREFIX: &str = "branch-";
 
 /// The branches of a backup, oldest first.
 pub struct Branches {
@@ -70,32 +70,11 @@ impl Branches {
     /// Reads the list. A branch that is damaged keeps no other from being used.
     #[compiled_once]
     pub async fn read(root: &Location) -> anyhow::Result<Self> {
-        let listed = names(root).await?.unwrap_or_default();
-        let mut later = Vec::new();
-        let mut deleted = Vec::new();
-        for name in &listed {
-            match root.branch(Some(&folder(name)), false) {
-                Ok(location) => later.push(Branch::new(name.clone(), location)),
-                Err(_) => deleted.push(name.clone()),
-            }
-        }
-
-        // Otherwise the loss of one small file would bring an old history back, with what was erased.
-        for found in root.storage.folders().await? {
-            if let Some(name) = found.strip_prefix(FOLDER_PREFIX)
-                && is_name(name)
-                && !listed.contains(name)
-            {
-                let location = root.branch(Some(&found), false)?;
-                if ManifestState::find(&location.storage)
-                    .await?
-                    .manifest
-                    .is_some()
-                {
-                    later.push(Branch::new(name.to_owned(), location));
-                }
-            }
-        }
+        let (found, deleted) = later_branches(root).await?;
+        let mut later: Vec<_> = found
+            .into_iter()
+            .map(|(name, location)| Branch::new(name, location))
+            .collect();
 
         let mut main = Branch::new(MAIN.to_owned(), root.branch(None, false)?);
         let mut rejected = BTreeSet::new();
@@ -164,8 +143,7 @@ impl Branch {
 
     async fn load(&mut self, root: &Location) -> anyhow::Result<()> {
         if self.name != MAIN {
-            let file = format!("{LIST}/{}", self.name);
-            self.changes = root.read(&file, |bytes| decode_changes(&bytes)).await?;
+            self.changes = read_changes(root, &self.name).await?;
 
             // Release 0.5.0 noted it only in the file that identifies a directory.
             let writer = Writer::of(&self.location).await?;
@@ -246,45 +224,12 @@ impl fmt::Display for Branch {
     }
 }
 
-fn folder(name: &str) -> String {
-    format!("{FOLDER_PREFIX}{name}")
-}
-
-/// A name becomes a part of a path.
-fn is_name(name: &str) -> bool {
-    name.bytes()
-        .all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
-}
-
 /// Returns the start of the name of a branch that begins at this time. Names sort by it.
 fn name_at(time: Micros) -> String {
     format!(
         "{:.17}",
         time.to_string().replace('T', "-").replace(':', "")
     )
-}
-
-/// Returns the names of the later branches, or `None` if the location cannot list its files.
-async fn names(root: &Location) -> anyhow::Result<Option<BTreeSet<String>>> {
-    let Some(files) = root.list_with_deleted(LIST).await? else {
-        return Ok(None);
-    };
-
-    let names = files
-        .iter()
-        .filter_map(|file| file.strip_prefix(LIST)?.strip_prefix('/'));
-    Ok(Some(
-        names
-            .filter(|name| is_name(name))
-            .map(str::to_owned)
-            .collect(),
-    ))
-}
-
-fn last_restore(changes: &[Receipt]) -> Option<Recovery> {
-    Recoveries::in_receipts(changes)
-        .into_iter()
-        .rfind(|recovery| recovery.is_restore)
 }
 
 /// Names the branch of a restore, such as `2027-01-31-142501-9f3ab2`.
@@ -301,12 +246,4 @@ fn encode_changes(changes: &[Receipt]) -> anyhow::Result<Vec<u8>> {
         .iter()
         .map(|change| String::from_utf8(change.encode()));
     Ok(serde_json::to_vec(&texts.collect::<Result<Vec<_>, _>>()?)?)
-}
-
-fn decode_changes(bytes: &[u8]) -> Option<Vec<Receipt>> {
-    let texts: Vec<String> = serde_json::from_slice(bytes).ok()?;
-    texts
-        .iter()
-        .map(|text| Receipt::parse(text.as_bytes()).ok())
-        .collect()
 }

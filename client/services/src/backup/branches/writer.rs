@@ -6,8 +6,9 @@ use candor_ledger::receipt::Receipt;
 use candor_macros::compiled_once;
 
 use super::{Branches, LIST, MAIN, RESTORED, encode_changes, folder, last_restore, name_of, names};
+use crate::backup::branch_list::ends_of;
 use crate::backup::checkpoints::ParsedCheckpoint;
-use crate::backup::continuity::{OtherHistory, ends_of, has_last_entries, have_common_node};
+use crate::backup::continuity::{OtherHistory, has_last_entries, have_common_node};
 use crate::backup::location::Location;
 use crate::backup::published::ManifestState;
 

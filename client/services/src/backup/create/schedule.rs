@@ -12,7 +12,7 @@ use crate::backup::encoding::decode_values;
 use crate::backup::expiry::parse_entry;
 use crate::backup::location::EntryReader;
 use crate::backup::manifest::Manifest;
-use crate::backup::verify::verify_files;
+use crate::backup::verification::verify_files;
 
 /// The longest that a run verifies files of a large backup.
 const SHARE_TIME_MAX: Duration = Duration::from_secs(30);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::EvidenceError;
+use super::end::is_end;
 use super::read::{self, ObjectReader};
 use crate::entry::{Body, Entry};
 use crate::format::canonical::{Object, Value};
@@ -75,6 +76,7 @@ pub fn export_request_id(id: RequestId) -> RequestId {
 /// Returns whether an entry says that contents of its subject were put into a file.
 pub fn is_export(entry: &Entry) -> bool {
     matches!(entry.body, Body::RecordRead(_) | Body::ReadAsOf(_))
+        && !is_end(entry)
         && entry
             .request_id
             .is_some_and(|id| id == export_request_id(id))

@@ -24,6 +24,7 @@ use crate::format::text::base64;
 use crate::tree::NodeHash;
 
 pub(crate) mod disclosed;
+pub(crate) mod end;
 mod proofs;
 pub(super) mod read;
 

@@ -88,7 +88,7 @@ caveats! {
          withdrawal: the proof would disclose other cases, so only a report on a period has it";
     ApproversUnchecked: Particular, "whether the approvers were entitled",
         "that the approvers whom the report accepts were entitled to approve";
-    UnsealedEntry: Particular, "the newest entry, which is not sealed",
+    UnsealedEntry: Particular, "the newest entry, which is not signed yet",
         "the newest entry is not sealed yet: it was replayed, but is not proved";
     UnprovedTexts: Particular, "texts marked \"Not verified\"",
         "the texts marked \"Not verified\", whose stored form is not in the file";
@@ -97,7 +97,7 @@ caveats! {
          unchanged";
     TimelineRemarks: Particular, "the part marked \"Not verified\", which anybody could have changed",
         "the page has no receipt, so anybody could have changed its part marked \"Not verified\"";
-    NoGenesis: Particular, "whether this is the ledger that your policy pins",
+    NoGenesis: Particular, "whether this is the ledger that your policy names",
         "this kind of file does not contain the ledger's first entry, so the policy's genesis pin \
          was not compared: another ledger under the same keys would pass too";
     SharedSession: Particular, "other chats or a decision with this ID",

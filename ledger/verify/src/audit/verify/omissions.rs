@@ -5,6 +5,7 @@ use super::{ExpectedEvidence, Fault, Finding, quoted};
 use crate::audit::contents::packing::Dependencies;
 use crate::audit::evidence::Claim;
 use crate::audit::evidence::disclosed::is_export;
+use crate::audit::evidence::end::is_end;
 use crate::entry::{Body, Entry, Subject, tenant};
 use crate::format::fingerprint::Pattern;
 
@@ -43,7 +44,7 @@ pub(super) fn find_missing_turn(entries: &[&Entry], contents: &Contents) -> Opti
     }
 
     let last = entries.last()?;
-    if !is_export(last) {
+    if !is_export(last) && !is_end(last) {
         let problem = "an entry is missing after it: evidence with contents ends with the entry \
              that records their export";
         return Some(entries_missing(last, problem));

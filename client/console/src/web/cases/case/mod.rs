@@ -219,10 +219,19 @@ fn redirect_target(story: &Story) -> Option<String> {
 }
 
 /// Returns a case's evidence, with the heads and time stamps that the ledger has.
-async fn anchored_evidence(client: &Client, story: &Story) -> anyhow::Result<EvidenceFile> {
-    let evidence = story.trail.evidence(&[])?;
+async fn anchored_evidence(
+    client: &Client,
+    story: &Story,
+    with_contents: bool,
+) -> anyhow::Result<EvidenceFile> {
     let options = AnchorOptions::default();
-    Ok(client.anchor_evidence(evidence, &options).await?)
+    let set = client.prove_cases(
+        story.trail.clone(),
+        Vec::new(),
+        with_contents,
+        Some(&options),
+    );
+    Ok(set.await?.first().clone())
 }
 
 /// Downloads the case's evidence file.
@@ -253,18 +262,15 @@ pub(in crate::web) async fn download_page(
     let subject = candor_records::parse_subject(&params.id).map_err(anyhow::Error::msg)?;
     client.cases_of(&subject).await?.ensure_single()?;
     let mut transcript = Transcript::default();
-    let mut evidence = anchored_evidence(client, &story).await?;
-    if params.contents.is_some() {
-        let anchors = AnchorOptions::default();
-        match client
-            .prove_trail(story.trail.clone(), true, Some(&anchors))
-            .await
-        {
-            Ok(with_contents) => evidence = with_contents,
-            // Some cannot be read. The page then has the others, marked as not verified.
-            Err(_) => transcript = client.read_transcript(&mut story, None, 0).await?,
+    let with_contents = params.contents.is_some();
+    let evidence = match anchored_evidence(client, &story, with_contents).await {
+        // Some cannot be read. The page then has the others, marked as not verified.
+        Err(_) if with_contents => {
+            transcript = client.read_transcript(&mut story, None, 0).await?;
+            anchored_evidence(client, &story, false).await?
         }
-    }
+        evidence => evidence?,
+    };
 
     // A download has no other place for a warning.
     if params.credentials.is_none()

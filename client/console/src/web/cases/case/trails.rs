@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use candor_client::internal::ClientExt as _;
 use candor_client::{AuditTrail, Client, Error, Story};
 use candor_ledger::entry::{Body, Subject};
-use candor_ledger::internal::is_export;
+use candor_ledger::internal::batch_read;
 use parking_lot::Mutex;
 
 use crate::long_cases::LongCases;
@@ -46,7 +46,7 @@ impl Trails {
             .rev()
             .filter(|event| {
                 !matches!(event.entry.body, Body::RecordRead(_))
-                    || readers.insert((&event.entry.actor, is_export(&event.entry)))
+                    || readers.insert((&event.entry.actor, batch_read::how(&event.entry)))
             })
             .collect();
         shown.reverse();

@@ -29,55 +29,54 @@ const MAGIC: &[u8] = b"candor-tail-1\n";
 const SWEPT_MAX: usize = 10_000;
 
 /// Entries up to a checkpoint, with their values.
-pub(super) struct Segment {
-    pub(super) first: u64,
+pub struct Segment {
+    pub first: u64,
     /// One entry a line.
-    pub(super) entries: Bytes,
+    pub entries: Bytes,
     /// The first after each change of keys or members, and last the one that ends the segment.
-    pub(super) checkpoints: Vec<ParsedCheckpoint>,
-    pub(super) values: Vec<Value>,
+    pub checkpoints: Vec<ParsedCheckpoint>,
+    pub values: Vec<Value>,
     /// The state from which the audit of the next segment resumes. Empty if it is too large.
-    pub(super) audit: Vec<u8>,
+    pub audit: Vec<u8>,
 }
 
 /// The segments that may continue a generation.
-pub(super) struct Continuation {
+pub struct Continuation {
     /// Where they start.
-    pub(super) firsts: BTreeSet<u64>,
+    pub firsts: BTreeSet<u64>,
     /// Why deleted ones are left out. A bucket without versioning need not permit their list.
-    pub(super) unknown: Option<anyhow::Error>,
+    pub unknown: Option<anyhow::Error>,
 }
 
 /// The segments that a generation supersedes.
-pub(super) struct Superseded {
+pub struct Superseded {
     /// Where they start, in ascending order.
-    pub(super) firsts: Vec<u64>,
+    pub firsts: Vec<u64>,
     /// Why it is unknown whether a lock has kept deleted ones.
-    pub(super) unknown: Option<anyhow::Error>,
+    pub unknown: Option<anyhow::Error>,
 }
 
 impl Segment {
-    pub(super) async fn load(location: &Location, first: u64) -> anyhow::Result<Self> {
+    pub async fn load(location: &Location, first: u64) -> anyhow::Result<Self> {
         let decode = |bytes| Self::decode(&bytes).filter(|segment| segment.first == first);
         location.read(&name(first), decode).await
     }
 
     /// Writes the segment. Returns `false` if another one starts at the same entry.
-    #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "for the anchor"))]
-    pub(super) async fn store(&self, storage: &Storage) -> anyhow::Result<bool> {
+    pub async fn store(&self, storage: &Storage) -> anyhow::Result<bool> {
         storage.create(&name(self.first), self.encode()).await
     }
 
-    pub(super) fn end(&self) -> &ParsedCheckpoint {
+    pub fn end(&self) -> &ParsedCheckpoint {
         let last = self.checkpoints.last();
         last.expect("invariant: a segment ends with a checkpoint")
     }
 
-    pub(super) fn lines(&self) -> impl Iterator<Item = Bytes> {
+    pub fn lines(&self) -> impl Iterator<Item = Bytes> {
         lines(&self.entries)
     }
 
-    pub(super) fn encode(&self) -> Bytes {
+    pub fn encode(&self) -> Bytes {
         let notes = self.checkpoints.iter().map(|checkpoint| &checkpoint.note);
         let mut body = Writer::default();
         body.varint(self.first)
@@ -115,7 +114,7 @@ impl Segment {
     }
 }
 
-pub(super) fn name(first: u64) -> String {
+pub fn name(first: u64) -> String {
     format!("{TAIL}/{first:012}")
 }
 
@@ -125,7 +124,7 @@ async fn list(storage: &Storage) -> anyhow::Result<BTreeSet<u64>> {
 }
 
 /// Returns the newest segment that is intact, if it goes beyond the first `size` entries.
-pub(super) async fn newest(location: &Location, size: u64) -> anyhow::Result<Option<Segment>> {
+pub async fn newest(location: &Location, size: u64) -> anyhow::Result<Option<Segment>> {
     for first in list(&location.storage).await?.into_iter().rev() {
         if let Ok(segment) = catch_damage(Segment::load(location, first).await)? {
             return Ok((segment.end().size > size).then_some(segment));
@@ -135,7 +134,7 @@ pub(super) async fn newest(location: &Location, size: u64) -> anyhow::Result<Opt
 }
 
 /// Finds the segments that may have entries after the first `size`, deleted ones too.
-pub(super) async fn after(storage: &Storage, size: u64) -> anyhow::Result<Continuation> {
+pub async fn after(storage: &Storage, size: u64) -> anyhow::Result<Continuation> {
     let mut firsts = BTreeSet::new();
     let mut last_below = None;
     let mut add = |first: u64| {
@@ -162,7 +161,7 @@ pub(super) async fn after(storage: &Storage, size: u64) -> anyhow::Result<Contin
 }
 
 /// Loads a segment that [`after`] named, unless a generation of `size` entries supersedes it.
-pub(super) async fn load_after(
+pub async fn load_after(
     location: &Location,
     first: u64,
     size: u64,
@@ -179,7 +178,7 @@ pub(super) async fn load_after(
 
 /// A segment that a generation of `size` entries supersedes was deleted on purpose. If a lock has
 /// kept its old version, reading that shows no damage.
-pub(super) fn forget_if_superseded(location: &Location, segment: &Segment, size: u64) {
+pub fn forget_if_superseded(location: &Location, segment: &Segment, size: u64) {
     if segment
         .checkpoints
         .last()
@@ -191,8 +190,7 @@ pub(super) fn forget_if_superseded(location: &Location, segment: &Segment, size:
 
 /// Loads a segment with its damage, if it has any. Nothing in a corrupt one can be trusted, and one
 /// whose lengths are damaged too is empty. Returns `None` if it is missing.
-#[cfg(feature = "server")]
-pub(super) async fn salvage(
+pub async fn salvage(
     location: &Location,
     first: u64,
 ) -> anyhow::Result<Option<(Segment, Option<DamagedFile>)>> {
@@ -219,7 +217,7 @@ pub(super) async fn salvage(
 
 /// Finds the segments that a generation of `size` entries supersedes. Call it after a write, whose
 /// response shows whether the bucket has versions.
-pub(super) async fn superseded(location: &Location, size: u64) -> anyhow::Result<Superseded> {
+pub async fn superseded(location: &Location, size: u64) -> anyhow::Result<Superseded> {
     let mut firsts: Vec<_> = list(&location.storage)
         .await?
         .range(..size)
@@ -262,7 +260,7 @@ pub(super) async fn superseded(location: &Location, size: u64) -> anyhow::Result
 }
 
 /// Removes segments with their versions, and those that a lock has kept since an earlier run.
-pub(super) async fn remove(storage: &Storage, superseded: &[u64]) -> anyhow::Result<()> {
+pub async fn remove(storage: &Storage, superseded: &[u64]) -> anyhow::Result<()> {
     let Some(&last) = superseded.last() else {
         return Ok(());
     };

@@ -15,18 +15,18 @@ use super::encoding::{lines, push_line};
 
 /// Collects the removals of a ledger, by default from its start. Only an audit proves them.
 #[derive(Default)]
-pub(super) struct Removals {
+pub struct Removals {
     accounting: Accounting,
     /// The position of the first line.
-    pub(super) first: u64,
+    pub first: u64,
     /// The position of the next line.
-    pub(super) size: u64,
-    pub(super) expired: ExpiredSet,
+    pub size: u64,
+    pub expired: ExpiredSet,
 }
 
 impl Removals {
     /// Starts after `size` entries, which have this accounting.
-    pub(super) fn after(size: u64, accounting: Accounting) -> Self {
+    pub fn after(size: u64, accounting: Accounting) -> Self {
         Self {
             accounting,
             first: size,
@@ -36,7 +36,7 @@ impl Removals {
     }
 
     /// Takes the next line. After an error, it is of no further use.
-    pub(super) fn push(&mut self, line: &[u8]) -> Result<(), EvolveError> {
+    pub fn push(&mut self, line: &[u8]) -> Result<(), EvolveError> {
         self.size += 1;
         if let Ok(entry) = Entry::parse(line)
             && let Some((expiry, positions)) = self.accounting.push(&entry)?.removed
@@ -48,19 +48,19 @@ impl Removals {
 }
 
 /// Parses a stored line. Returns `None` for a stub.
-pub(super) fn parse_entry(line: &[u8]) -> anyhow::Result<Option<Entry>> {
+pub fn parse_entry(line: &[u8]) -> anyhow::Result<Option<Entry>> {
     if is_stub(line) {
         return Ok(None);
     }
     Ok(Some(Entry::parse(line)?))
 }
 
-pub(super) fn is_stub(line: &[u8]) -> bool {
+pub fn is_stub(line: &[u8]) -> bool {
     Stub::parse(line).is_some()
 }
 
 /// Returns the line at `seq` as a backup stores it: if it has expired, a stub without padding.
-pub(super) fn stored_line(expired: &ExpiredSet, seq: u64, line: Bytes) -> Bytes {
+pub fn stored_line(expired: &ExpiredSet, seq: u64, line: Bytes) -> Bytes {
     if let Some(stub) = Stub::parse(&line) {
         return stub.encode().into();
     }
@@ -71,7 +71,7 @@ pub(super) fn stored_line(expired: &ExpiredSet, seq: u64, line: Bytes) -> Bytes 
 }
 
 /// Like [`stored_line`], for a file whose first entry is `first`.
-pub(super) fn stored_file(expired: &ExpiredSet, first: u64, contents: &Bytes) -> Vec<u8> {
+pub fn stored_file(expired: &ExpiredSet, first: u64, contents: &Bytes) -> Vec<u8> {
     let mut file = Vec::new();
     for (seq, line) in (first..).zip(lines(contents)) {
         push_line(&mut file, &stored_line(expired, seq, line));

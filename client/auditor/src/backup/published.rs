@@ -14,30 +14,30 @@ use super::damage::{DamagedFile, DamagedManifests, catch_damage};
 use super::manifest::Manifest;
 
 const COPY: &str = "manifest";
-pub(super) const UNFINISHED: &str = "manifest.unfinished";
+pub const UNFINISHED: &str = "manifest.unfinished";
 const MANIFESTS: &str = "manifests";
 
-pub(super) const ENTRIES: &str = "entries";
-pub(super) const CHECKPOINTS: &str = "checkpoints";
-pub(super) const VALUES: &str = "values";
-pub(super) const DIGESTS: &str = "digests";
-pub(super) const TAIL: &str = "tail";
-pub(super) const FOLDERS: [&str; 4] = [ENTRIES, CHECKPOINTS, VALUES, DIGESTS];
+pub const ENTRIES: &str = "entries";
+pub const CHECKPOINTS: &str = "checkpoints";
+pub const VALUES: &str = "values";
+pub const DIGESTS: &str = "digests";
+pub const TAIL: &str = "tail";
+pub const FOLDERS: [&str; 4] = [ENTRIES, CHECKPOINTS, VALUES, DIGESTS];
 
-pub(super) const OVERTAKEN: &str =
+pub const OVERTAKEN: &str =
     "another run updated the backup in the meantime; the work of this one is discarded";
 
 /// The state of a backup's manifest, which is stored twice.
-pub(super) struct ManifestState {
+pub struct ManifestState {
     /// The newest manifest that is intact.
-    pub(super) manifest: Option<Manifest>,
+    pub manifest: Option<Manifest>,
     /// The highest number in use.
-    pub(super) number: u64,
-    pub(super) damaged: Vec<DamagedFile>,
+    pub number: u64,
+    pub damaged: Vec<DamagedFile>,
 }
 
 impl ManifestState {
-    pub(super) async fn find(storage: &Storage) -> anyhow::Result<Self> {
+    pub async fn find(storage: &Storage) -> anyhow::Result<Self> {
         let copy = catch_damage(Manifest::load(storage, COPY).await)?;
         let has_copy = !matches!(copy, Ok(None));
         let (mut manifest, mut damaged) = match copy {
@@ -98,7 +98,7 @@ impl ManifestState {
     }
 
     /// Fails if either copy is damaged.
-    pub(super) fn require_intact(&self) -> anyhow::Result<()> {
+    pub fn require_intact(&self) -> anyhow::Result<()> {
         ensure!(
             self.damaged.is_empty(),
             DamagedManifests(self.damaged.clone())
@@ -107,7 +107,7 @@ impl ManifestState {
     }
 
     /// Returns the manifest, of which one intact copy is enough.
-    pub(super) fn require(self, storage: &Storage) -> anyhow::Result<Manifest> {
+    pub fn require(self, storage: &Storage) -> anyhow::Result<Manifest> {
         if self.manifest.is_none() {
             self.require_intact()?;
         }
@@ -124,7 +124,7 @@ impl ManifestState {
     }
 
     /// Fails unless a run may start from nothing, which would remove the files that it finds.
-    pub(super) async fn require_unused(&self, storage: &Storage) -> anyhow::Result<()> {
+    pub async fn require_unused(&self, storage: &Storage) -> anyhow::Result<()> {
         const ADVICE: &str = "put it back, or use an empty location";
         self.require_intact()
             .with_context(|| format!("the backup has no intact manifest: {ADVICE}"))?;
@@ -139,10 +139,7 @@ impl ManifestState {
 }
 
 /// Publishes a manifest atomically. Returns a warning if the storage cannot keep runs apart.
-pub(super) async fn publish(
-    storage: &Storage,
-    manifest: &Manifest,
-) -> anyhow::Result<Option<String>> {
+pub async fn publish(storage: &Storage, manifest: &Manifest) -> anyhow::Result<Option<String>> {
     let name = manifest_name(manifest.number);
     let bytes = manifest.encode()?;
     let mut warning = None;
@@ -174,7 +171,7 @@ pub(super) async fn publish(
 
 /// Removes the files of this run and earlier ones that a published manifest does not list. Returns
 /// the files with erased or expired data that the bucket keeps, each with the reason.
-pub(super) async fn remove_unlisted(
+pub async fn remove_unlisted(
     storage: &Storage,
     manifest: &mut Manifest,
 ) -> anyhow::Result<Vec<(String, String)>> {
@@ -218,7 +215,7 @@ pub(super) async fn remove_unlisted(
 }
 
 /// Returns the first entry of a segment of the tail, or `None` for any other name.
-pub(super) fn tail_first(name: &str) -> Option<u64> {
+pub fn tail_first(name: &str) -> Option<u64> {
     let digits = name.strip_prefix(TAIL)?.strip_prefix('/')?;
     let is_number = digits.len() == 12 && digits.bytes().all(|byte| byte.is_ascii_digit());
     if is_number { digits.parse().ok() } else { None }
@@ -226,7 +223,7 @@ pub(super) fn tail_first(name: &str) -> Option<u64> {
 
 /// Returns the number of the run that wrote a file, or `None` if it is not a backup's. A suffix
 /// `#N` marks an interrupted write.
-pub(super) fn run_number(name: &str) -> Option<u64> {
+pub fn run_number(name: &str) -> Option<u64> {
     let (folder, file) = name.split_once('/')?;
     let (digits, rest) = file.split_at_checked(12)?;
     let number = digits.parse().ok()?;
@@ -242,12 +239,12 @@ pub(super) fn run_number(name: &str) -> Option<u64> {
     }
 }
 
-pub(super) fn manifest_name(number: u64) -> String {
+pub fn manifest_name(number: u64) -> String {
     format!("{MANIFESTS}/{number:012}")
 }
 
 /// Returns the highest number of a manifest, at least `known`.
-pub(super) async fn highest_from(storage: &Storage, mut known: u64) -> anyhow::Result<u64> {
+pub async fn highest_from(storage: &Storage, mut known: u64) -> anyhow::Result<u64> {
     if let Some(names) = storage.list(MANIFESTS).await? {
         let number = |name: &String| run_number(name).filter(|run| manifest_name(*run) == *name);
         return Ok(names.keys().filter_map(number).fold(known, u64::max));

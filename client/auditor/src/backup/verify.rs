@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, bail};
 use candor_ledger::entry::Entry;
+use candor_ledger::escape::escaped;
 use candor_ledger::internal::expiry::ExpiredSet;
 use candor_ledger::policy::Policy;
-use candor_ledger::verify::{Fault, Outcome};
+use candor_ledger::replay::Replay;
+use candor_ledger::verify::{Fault, Finding, Outcome};
 use candor_macros::compiled_once;
 
 use super::audit::{Audit, NotProved, references};
-use super::branches::Branches;
 use super::damage::{Contradiction, DamagedFile, DamagedManifests};
 use super::encoding::{Value, decode_references};
 use super::location::{EntryReader, Location};
@@ -18,11 +19,11 @@ use super::manifest::Manifest;
 use super::published::ManifestState;
 use super::salvage::load_values;
 use super::state::AuditState;
-use super::{Progress, Summary, tail};
+use super::{Progress, Summary, branch_list, tail};
+use crate::ledger::{Reports, USUAL_UNWITNESSED_MS};
 
 /// The result of [`verify`].
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Verified {
     /// The newest generation, which includes the others. Its counts include the tail.
     pub backup: Summary,
@@ -33,6 +34,9 @@ pub struct Verified {
     pub is_tail_uncertain: bool,
 }
 
+/// Gives a replay the auditor's options, such as a saved checkpoint.
+pub(crate) type Prepare<'a> = &'a dyn Fn(&mut Replay<'_>);
+
 /// Audits the branch of a backup that the policy is for, and checks each stored output against its entry.
 #[compiled_once(not_send)]
 pub async fn verify(
@@ -40,14 +44,22 @@ pub async fn verify(
     policy: &Policy,
     progress: Progress<'_>,
 ) -> anyhow::Result<Verified> {
+    let (verified, _) = Box::pin(verify_with(location, policy, None, progress)).await?;
+    Ok(verified)
+}
+
+/// Like [`verify`], and returns the reports on the ledger up to its newest entry.
+pub(crate) async fn verify_with(
+    location: &Location,
+    policy: &Policy,
+    prepare: Option<Prepare<'_>>,
+    progress: Progress<'_>,
+) -> anyhow::Result<(Verified, Reports)> {
+    let branch;
+    let mut location = location;
     if !location.is_branch {
-        let branches = Branches::read(location).await?;
-        return Box::pin(verify(
-            &branches.of_policy(policy).location,
-            policy,
-            progress,
-        ))
-        .await;
+        branch = branch_list::of_policy(location, policy).await?;
+        location = &branch;
     }
 
     let published = ManifestState::find(&location.storage).await?;
@@ -55,10 +67,13 @@ pub async fn verify(
     let manifest = published.require(&location.storage)?;
 
     let verify = async {
-        let mut verified = verify_files(location, &manifest, policy, progress).await?;
-        verify_tail(location, &manifest, policy, &mut verified).await?;
+        // The heads that witness a generation's last entries may be in the tail.
+        let unwitnessed = policy.without_witnessed();
+        let mut verified = verify_files(location, &manifest, &unwitnessed, progress).await?;
+        let audit = audit_up_to_tail(location, &manifest, policy, prepare).await?;
+        let reports = Box::pin(verify_tail(location, &manifest, audit, &mut verified)).await?;
         super::key_files::require_intact_keys(location).await?;
-        anyhow::Ok(verified)
+        anyhow::Ok((verified, reports))
     };
     let verified = Box::pin(verify).await;
     if verified
@@ -71,8 +86,21 @@ pub async fn verify(
     verified
 }
 
-/// Classifies an error of [`verify`]. A missing file is no evidence of tampering.
-pub fn classify_failure(error: &anyhow::Error) -> Fault {
+/// Returns the findings behind an error of [`verify`].
+pub(crate) fn findings_of(error: &anyhow::Error) -> Vec<Finding> {
+    if let Some(NotProved { listed, .. }) = error.downcast_ref()
+        && !listed.is_empty()
+    {
+        return listed.clone();
+    }
+
+    let problem = escaped(&format!("{error:#}")).to_string();
+    let fault = classify_failure(error);
+    vec![Finding::new(fault, "backup-not-proved", "backup", problem)]
+}
+
+/// A missing file is no evidence of tampering.
+fn classify_failure(error: &anyhow::Error) -> Fault {
     if let Some(NotProved { outcome, .. }) = error.downcast_ref() {
         return match outcome {
             Outcome::Tampered => Fault::Tampered,
@@ -95,7 +123,7 @@ pub fn classify_failure(error: &anyhow::Error) -> Fault {
     }
 }
 
-pub(super) async fn verify_files(
+pub async fn verify_files(
     location: &Location,
     manifest: &Manifest,
     policy: &Policy,
@@ -158,31 +186,47 @@ pub(super) async fn verify_files(
     })
 }
 
-/// Audits the tail as a continuation of the newest generation, checks its values against its
-/// entries, and adds both to `verified`.
-async fn verify_tail(
-    location: &Location,
+/// Returns an audit that has reached the end of the newest generation. It checks no tenant's rules,
+/// because only such an audit can take a removal in the tail whose entries are still lines.
+async fn audit_up_to_tail<'a>(
+    location: &'a Location,
     manifest: &Manifest,
-    policy: &Policy,
-    verified: &mut Verified,
-) -> anyhow::Result<()> {
-    let size = manifest.size;
-    let tail::Continuation { firsts, unknown } = tail::after(&location.storage, size).await?;
-    verified.is_tail_uncertain = unknown.is_some();
-    if firsts.is_empty() {
-        return Ok(());
+    policy: &'a Policy,
+    prepare: Option<Prepare<'_>>,
+) -> anyhow::Result<Audit<'a>> {
+    // A saved audit has no earlier roots to compare, and knows of no witness.
+    let mut resumed = None;
+    if prepare.is_none() && policy.witnesses().is_empty() {
+        resumed = Audit::resume(policy, location, manifest, &|_, _| {}).await?;
     }
 
-    // Only an audit without the tenants' rules can take a removal whose entries are still lines.
-    let mut audit = Audit::resume(policy, location, manifest, &|_, _| {})
-        .await?
-        .unwrap_or_else(|| Audit::without_tenant_rules(policy, location, manifest));
-    let mut entries = EntryReader::new(location, &manifest.entries, audit.size()..size);
+    let mut audit =
+        resumed.unwrap_or_else(|| Audit::without_tenant_rules(policy, location, manifest));
+    audit.replay().allow_unwitnessed(USUAL_UNWITNESSED_MS);
+    if let Some(prepare) = prepare {
+        prepare(audit.replay());
+    }
+
+    let mut entries = EntryReader::new(location, &manifest.entries, audit.size()..manifest.size);
     while let Some(lines) = entries.next().await? {
         for line in lines {
             audit.push_entry(&line).await?;
         }
     }
+    Ok(audit)
+}
+
+/// Continues an audit with the tail, checks its values against its entries, and adds both to
+/// `verified`.
+async fn verify_tail(
+    location: &Location,
+    manifest: &Manifest,
+    mut audit: Audit<'_>,
+    verified: &mut Verified,
+) -> anyhow::Result<Reports> {
+    let size = manifest.size;
+    let tail::Continuation { firsts, unknown } = tail::after(&location.storage, size).await?;
+    verified.is_tail_uncertain = unknown.is_some();
 
     audit.list_erasures(size);
     let mut found = BTreeSet::new();
@@ -220,12 +264,14 @@ async fn verify_tail(
     }
 
     verified.backup.entries = audit.size();
-    let erased = audit.finish().await?.erased;
+    let audited = audit.finish().await?;
+    verified.backup.sealed = Some(audited.sealed);
+    let erased = audited.erased;
     let missing = awaited.difference(&found);
     let missing = missing.filter(|name| !erased.contains(*name));
     verified.backup.missing_outputs += u64::try_from(missing.count())?;
     verified.outputs += u64::try_from(found.difference(&erased).count())?;
-    Ok(())
+    Ok(audited.reports)
 }
 
 /// A value is named by its digest, so one that was changed is one that no entry refers to.
@@ -251,7 +297,7 @@ fn stray_value(location: &Location, file: &str) -> Contradiction {
 
 /// Reads the values of the first `size` entries, and passes each awaited one to `each`. Returns their
 /// number, and the files that are corrupt. The files may still have the values of the `expired` entries.
-pub(super) async fn read_values(
+pub async fn read_values(
     expected: &mut AuditState,
     location: &Location,
     manifest: &Manifest,
@@ -287,7 +333,7 @@ pub(super) async fn read_values(
 }
 
 /// Requires that the backup lists each value that was not found as absent. Returns their number.
-pub(super) async fn require_absent(
+pub async fn require_absent(
     expected: &mut AuditState,
     location: &Location,
     manifest: &Manifest,
@@ -300,7 +346,7 @@ pub(super) async fn require_absent(
 }
 
 /// Stops awaiting the values that the backup lists as absent, and returns their number.
-pub(super) async fn settle_absent(
+pub async fn settle_absent(
     expected: &mut AuditState,
     location: &Location,
     manifest: &Manifest,

@@ -8,34 +8,34 @@ use candor_ledger::digest::sha3_256;
 const PREFIX_BYTES: usize = 8;
 
 /// A value's tenant and SHA3-256.
-pub(super) type ValueName = (String, [u8; 32]);
+pub type ValueName = (String, [u8; 32]);
 
 /// An output or record content that an entry refers to.
-pub(super) struct Reference {
-    pub(super) name: ValueName,
-    pub(super) len: u64,
+pub struct Reference {
+    pub name: ValueName,
+    pub len: u64,
 }
 
 /// An output or record content.
-pub(super) struct Value {
-    pub(super) name: ValueName,
-    pub(super) bytes: Bytes,
+pub struct Value {
+    pub name: ValueName,
+    pub bytes: Bytes,
 }
 
 /// Splits an entry file into lines.
-pub(super) fn lines(bytes: &Bytes) -> impl Iterator<Item = Bytes> {
+pub fn lines(bytes: &Bytes) -> impl Iterator<Item = Bytes> {
     let lines = bytes.split_inclusive(|byte| *byte == b'\n');
     lines.map(|line| bytes.slice_ref(line.strip_suffix(b"\n").unwrap_or(line)))
 }
 
 /// Appends a line to an entry file.
-pub(super) fn push_line(file: &mut Vec<u8>, line: &[u8]) {
+pub fn push_line(file: &mut Vec<u8>, line: &[u8]) {
     file.extend_from_slice(line);
     file.push(b'\n');
 }
 
 /// Encodes a file of checkpoint notes.
-pub(super) fn encode_notes<'a>(notes: impl ExactSizeIterator<Item = &'a Bytes>) -> Vec<u8> {
+pub fn encode_notes<'a>(notes: impl ExactSizeIterator<Item = &'a Bytes>) -> Vec<u8> {
     let mut file = Writer::default();
     file.varint_count(notes.len());
     for note in notes {
@@ -44,14 +44,14 @@ pub(super) fn encode_notes<'a>(notes: impl ExactSizeIterator<Item = &'a Bytes>) 
     file.finish()
 }
 
-pub(super) fn decode_notes(bytes: &Bytes) -> Result<Vec<Bytes>, Malformed> {
+pub fn decode_notes(bytes: &Bytes) -> Result<Vec<Bytes>, Malformed> {
     decode_list("notes", bytes, |reader| {
         Ok(bytes.slice_ref(reader.varint_bytes()?))
     })
 }
 
 /// Encodes a file of values, each with its tenant.
-pub(super) fn encode_values(values: &[Value]) -> Vec<u8> {
+pub fn encode_values(values: &[Value]) -> Vec<u8> {
     let mut file = Writer::default();
     file.varint_count(values.len());
     for value in values {
@@ -61,12 +61,12 @@ pub(super) fn encode_values(values: &[Value]) -> Vec<u8> {
     file.finish()
 }
 
-pub(super) fn decode_values(bytes: &Bytes) -> Result<Vec<Value>, Malformed> {
+pub fn decode_values(bytes: &Bytes) -> Result<Vec<Value>, Malformed> {
     decode_list("outputs", bytes, |reader| read_value(reader, bytes))
 }
 
 /// Reads a damaged file as far as its lengths allow. A changed value gets a name that no entry has.
-pub(super) fn salvage_values(bytes: &Bytes) -> Vec<Value> {
+pub fn salvage_values(bytes: &Bytes) -> Vec<Value> {
     let mut reader = Reader::new("outputs", bytes);
     let _count = reader.varint();
     std::iter::from_fn(|| read_value(&mut reader, bytes).ok()).collect()
@@ -82,11 +82,11 @@ fn read_value(reader: &mut Reader<'_>, file: &Bytes) -> Result<Value, Malformed>
 }
 
 /// Returns the part of a value's digest that a file of digests stores.
-pub(super) fn digest_prefix(name: &ValueName) -> &[u8] {
+pub fn digest_prefix(name: &ValueName) -> &[u8] {
     name.1.split_at(PREFIX_BYTES).0
 }
 
-pub(super) fn encode_prefixes(values: &[Value]) -> Vec<u8> {
+pub fn encode_prefixes(values: &[Value]) -> Vec<u8> {
     values
         .iter()
         .flat_map(|value| digest_prefix(&value.name))
@@ -94,12 +94,12 @@ pub(super) fn encode_prefixes(values: &[Value]) -> Vec<u8> {
         .collect()
 }
 
-pub(super) fn decode_prefixes(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub fn decode_prefixes(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     bytes.chunks(PREFIX_BYTES)
 }
 
 /// Encodes a list of values that no node had.
-pub(super) fn encode_references(references: &[Reference]) -> Vec<u8> {
+pub fn encode_references(references: &[Reference]) -> Vec<u8> {
     let mut file = Writer::default();
     file.varint_count(references.len());
     for Reference { name, len } in references {
@@ -108,7 +108,7 @@ pub(super) fn encode_references(references: &[Reference]) -> Vec<u8> {
     file.finish()
 }
 
-pub(super) fn decode_references(bytes: &[u8]) -> Result<Vec<Reference>, Malformed> {
+pub fn decode_references(bytes: &[u8]) -> Result<Vec<Reference>, Malformed> {
     decode_list("absent outputs", bytes, |reader| {
         Ok(Reference {
             name: (reader.varint_text()?, reader.array()?),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::location::Location;
 
 /// The file in which a branch names the directory that writes to it.
-pub(super) const FILE: &str = "directory";
+pub const FILE: &str = "directory";
 
 /// A copy has another path, or on another machine most likely another inode.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -22,25 +22,24 @@ pub struct DirectoryId {
 
 /// What a branch knows of the directory that writes to it.
 #[derive(Deserialize, Serialize)]
-pub(super) struct Writer {
+pub struct Writer {
     #[serde(flatten)]
-    pub(super) id: DirectoryId,
+    pub id: DirectoryId,
     /// Whether the directory has stored its keys in the branch.
     #[serde(default)]
-    pub(super) has_keys: bool,
+    pub has_keys: bool,
     /// Whether `candor restore` has made it, as the ledger's successor.
     #[serde(default)]
-    pub(super) is_restored: bool,
+    pub is_restored: bool,
 }
 
 impl Writer {
-    pub(super) async fn of(branch: &Location) -> anyhow::Result<Option<Self>> {
+    pub async fn of(branch: &Location) -> anyhow::Result<Option<Self>> {
         let text = branch.storage.read(FILE).await?.unwrap_or_default();
         Ok(serde_json::from_slice(&text).ok())
     }
 
-    #[cfg(feature = "server")]
-    pub(super) async fn save(&self, branch: &Location) -> anyhow::Result<()> {
+    pub async fn save(&self, branch: &Location) -> anyhow::Result<()> {
         branch
             .storage
             .write(FILE, serde_json::to_vec(self)?.into())

@@ -19,15 +19,15 @@ const HOUR_US: u64 = 60 * MINUTE_US;
 
 /// A checkpoint's note with what it states, which is not verified.
 #[derive(Clone, Debug)]
-pub(super) struct ParsedCheckpoint {
-    pub(super) size: u64,
-    pub(super) sealed: Micros,
-    pub(super) chain: ChainHash,
-    pub(super) note: Bytes,
+pub struct ParsedCheckpoint {
+    pub size: u64,
+    pub sealed: Micros,
+    pub chain: ChainHash,
+    pub note: Bytes,
 }
 
 impl ParsedCheckpoint {
-    pub(super) fn parse(note: Bytes) -> anyhow::Result<Self> {
+    pub fn parse(note: Bytes) -> anyhow::Result<Self> {
         let parse = || anyhow::Ok(Checkpoint::parse(&Note::parse(&note)?.text)?);
         let checkpoint = parse().context("cannot parse a checkpoint")?;
         Ok(Self {
@@ -39,7 +39,7 @@ impl ParsedCheckpoint {
     }
 
     /// Loads the checkpoint at which a run ended, if the backup has it in a file of its own.
-    pub(super) async fn end_at(
+    pub async fn end_at(
         location: &Location,
         manifest: &Manifest,
         size: u64,
@@ -53,7 +53,7 @@ impl ParsedCheckpoint {
 }
 
 /// Returns the tier of a checkpoint that was sealed at `sealed`, if the next was at `next`.
-pub(super) fn tier(sealed: Micros, next: Micros) -> Tier {
+pub fn tier(sealed: Micros, next: Micros) -> Tier {
     let is_last_of = |slot_us| sealed.0 / slot_us != next.0 / slot_us;
     if is_last_of(HOUR_US) {
         Tier::Hour
@@ -66,7 +66,7 @@ pub(super) fn tier(sealed: Micros, next: Micros) -> Tier {
 
 /// Drops the files of which a node would keep no checkpoint at ledger time `now`, and that no
 /// generation ends with.
-pub(super) fn thin(manifest: &mut Manifest, params: &Params, now: Micros) {
+pub fn thin(manifest: &mut Manifest, params: &Params, now: Micros) {
     let generations = &manifest.generations;
     manifest.checkpoints.retain(|file| {
         let is_within = |age_ms| Micros(file.sealed).plus_millis(age_ms) >= now;
@@ -83,7 +83,7 @@ pub(super) fn thin(manifest: &mut Manifest, params: &Params, now: Micros) {
 }
 
 /// Merges the files of all tiers. Only those that overlap the current position are in memory.
-pub(super) struct CheckpointReader<'a> {
+pub struct CheckpointReader<'a> {
     location: &'a Location,
     /// By descending first size.
     files: Vec<CheckpointFile>,
@@ -93,7 +93,7 @@ pub(super) struct CheckpointReader<'a> {
 
 impl<'a> CheckpointReader<'a> {
     /// Starts after the checkpoint of this size.
-    pub(super) fn after(location: &'a Location, manifest: &Manifest, position: u64) -> Self {
+    pub fn after(location: &'a Location, manifest: &Manifest, position: u64) -> Self {
         let mut files: Vec<_> = manifest
             .checkpoints
             .iter()
@@ -110,10 +110,7 @@ impl<'a> CheckpointReader<'a> {
     }
 
     /// Returns the next checkpoint if it covers at most `size` entries.
-    pub(super) async fn next_upto(
-        &mut self,
-        size: u64,
-    ) -> anyhow::Result<Option<ParsedCheckpoint>> {
+    pub async fn next_upto(&mut self, size: u64) -> anyhow::Result<Option<ParsedCheckpoint>> {
         // Tiers overlap, so any file that starts before the next loaded checkpoint may have an
         // earlier one.
         loop {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use anyhow::{Context as _, ensure};
+use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::entry::{Body, Entry, Params};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::{Seq, TreeSize};
@@ -14,7 +15,7 @@ use candor_ledger::policy::Policy;
 use candor_ledger::replay::{LedgerReport, Replay};
 use candor_ledger::rules::EvolveError;
 use candor_ledger::time::Micros;
-use candor_ledger::verify::Outcome;
+use candor_ledger::verify::{Finding, Outcome};
 
 use super::Progress;
 use super::checkpoints::{CheckpointReader, ParsedCheckpoint};
@@ -32,17 +33,19 @@ const FINDINGS_SHOWN: usize = 3;
 /// The audit failed; the message lists the findings.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {findings}", outcome.as_str())]
-pub(super) struct NotProved {
-    pub(super) outcome: Outcome,
+pub struct NotProved {
+    pub outcome: Outcome,
     findings: String,
+    /// The same as values, if the replay has made them.
+    pub listed: Vec<Finding>,
     /// Whether the audit had met a stub or a removal, so that it may have got a mixture of both.
-    pub(super) involves_expiry: bool,
+    pub involves_expiry: bool,
     /// Whether nothing is wrong but the age of the newest checkpoint.
-    pub(super) is_only_too_old: bool,
+    pub is_only_too_old: bool,
 }
 
 /// An audit in progress.
-pub(super) struct Audit<'a> {
+pub struct Audit<'a> {
     policy: &'a Policy,
     replay: Replay<'a>,
     checkpoints: CheckpointReader<'a>,
@@ -69,28 +72,30 @@ pub(super) struct Audit<'a> {
 }
 
 /// What a completed audit found.
-pub(super) struct AuditSummary {
+pub struct AuditSummary {
     /// The ledger time of the newest checkpoint.
-    pub(super) sealed: Micros,
-    pub(super) params: Params,
+    pub sealed: Micros,
+    /// The reports on the ledger, and on the outside evidence in it.
+    pub reports: (LedgerReport, OutsideReport),
+    pub params: Params,
     /// The first checkpoint after each change of keys or members.
-    pub(super) changes: Vec<ParsedCheckpoint>,
+    pub changes: Vec<ParsedCheckpoint>,
     /// See [`Audit::expect_values`].
-    pub(super) values: AuditState,
+    pub values: AuditState,
     /// See [`Audit::list_erasures`].
-    pub(super) erased: BTreeSet<ValueName>,
-    pub(super) expired: ExpiredSet,
+    pub erased: BTreeSet<ValueName>,
+    pub expired: ExpiredSet,
     /// For each of those expiries, the sizes at which a ledger has its stubs without its removal.
-    pub(super) invalid_sizes: Vec<RangeInclusive<u64>>,
+    pub invalid_sizes: Vec<RangeInclusive<u64>>,
     /// Whether any tenant has turned expiry on.
-    pub(super) is_expiry_on: bool,
+    pub is_expiry_on: bool,
     /// The state from which the next audit can resume.
-    pub(super) saved: Option<Vec<u8>>,
+    pub saved: Option<Vec<u8>>,
 }
 
 impl<'a> Audit<'a> {
     /// Starts a full audit.
-    pub(super) fn new(
+    pub fn new(
         policy: &'a Policy,
         location: &'a Location,
         manifest: &Manifest,
@@ -110,7 +115,7 @@ impl<'a> Audit<'a> {
     }
 
     /// Starts an audit that checks as much as a resumed one.
-    pub(super) fn without_tenant_rules(
+    pub fn without_tenant_rules(
         policy: &'a Policy,
         location: &'a Location,
         manifest: &Manifest,
@@ -121,7 +126,7 @@ impl<'a> Audit<'a> {
 
     /// Continues the audit of the newest generation, unless its state was not saved or is for another
     /// policy.
-    pub(super) async fn resume(
+    pub async fn resume(
         policy: &'a Policy,
         location: &'a Location,
         manifest: &Manifest,
@@ -145,8 +150,7 @@ impl<'a> Audit<'a> {
 
     /// Continues an audit that was saved at the checkpoint `end`. The caller supplies the later
     /// checkpoints, which need not be all.
-    #[cfg(feature = "server")]
-    pub(super) fn resume_at(
+    pub fn resume_at(
         policy: &'a Policy,
         location: &'a Location,
         saved: &[u8],
@@ -184,26 +188,31 @@ impl<'a> Audit<'a> {
         }
     }
 
+    /// Returns the replay, for an auditor's options. Set them before the first entry.
+    pub fn replay(&mut self) -> &mut Replay<'a> {
+        &mut self.replay
+    }
+
     /// Notes the values that the first `size` entries refer to, and that no entry erases.
-    pub(super) fn expect_values(&mut self, size: u64) {
+    pub fn expect_values(&mut self, size: u64) {
         self.expected_until = size;
     }
 
     /// Lists the values that the entries from `first` on erase, and the entries that they remove.
-    pub(super) fn list_erasures(&mut self, first: u64) {
+    pub fn list_erasures(&mut self, first: u64) {
         self.erased_from = first;
     }
 
     /// Ends the audit at another size than the newest generation's. Not every recent checkpoint is
     /// then at hand.
-    pub(super) fn end_at(&mut self, size: u64) {
+    pub fn end_at(&mut self, size: u64) {
         self.replay.excuse_unkept();
         self.total = size;
     }
 
     /// Requires a checkpoint as recent as a live log would have at `time`. Otherwise a stalled node
     /// could serve an old checkpoint indefinitely. Returns the earliest time that passes.
-    pub(super) fn require_fresh_checkpoint(&mut self, time: Micros) -> Option<Micros> {
+    pub fn require_fresh_checkpoint(&mut self, time: Micros) -> Option<Micros> {
         let log = self.replay.log()?;
         let silence_ms = log.params.max_silence_ms.saturating_add(GRACE_MS);
         let since = Micros(time.0.saturating_sub(silence_ms.saturating_mul(1_000)));
@@ -212,8 +221,7 @@ impl<'a> Audit<'a> {
     }
 
     /// Returns the time by which a live log has gone on from the last entry.
-    #[cfg(feature = "server")]
-    pub(super) fn stale_at(&self) -> Micros {
+    pub fn stale_at(&self) -> Micros {
         self.replay.log().map_or(Micros(0), |log| {
             let silence_ms = log.params.max_silence_ms.saturating_add(GRACE_MS);
             log.time.plus_millis(silence_ms)
@@ -221,29 +229,27 @@ impl<'a> Audit<'a> {
     }
 
     /// Returns whether the last entry is the first seal after a change of keys or members.
-    #[cfg(feature = "server")]
-    pub(super) fn needs_checkpoint(&self) -> bool {
+    pub fn needs_checkpoint(&self) -> bool {
         self.has_changed && self.replay.is_sealed_here()
     }
 
     /// Returns whether there is a stub whose removal no checkpoint so far covers.
-    #[cfg(feature = "server")]
-    pub(super) fn has_unaccounted_stub(&self) -> bool {
+    pub fn has_unaccounted_stub(&self) -> bool {
         self.replay.unaccounted_stub().is_some()
     }
 
     /// Returns the number of entries audited so far.
-    pub(super) fn size(&self) -> u64 {
+    pub fn size(&self) -> u64 {
         self.replay.size().0
     }
 
     /// Starts a search for the removals that the audit has not reached.
-    pub(super) fn later_removals(&self) -> Removals {
+    pub fn later_removals(&self) -> Removals {
         Removals::after(self.size(), self.replay.accounting().clone())
     }
 
     /// See [`Replay::push_earlier_stub`]. The audit fails unless it reaches the removal of `expiry`.
-    pub(super) fn push_earlier_stub(&mut self, line: &[u8], expiry: Seq) -> anyhow::Result<()> {
+    pub fn push_earlier_stub(&mut self, line: &[u8], expiry: Seq) -> anyhow::Result<()> {
         self.has_met_expiry = true;
         let entry = Entry::parse(line)?;
         let stub = Stub::of(&entry, line, expiry);
@@ -255,7 +261,7 @@ impl<'a> Audit<'a> {
     /// refers to.
     ///
     /// A full audit fails at a removal unless it got stubs, and any audit unless it got all or none.
-    pub(super) async fn push_entry(&mut self, line: &[u8]) -> anyhow::Result<Vec<Reference>> {
+    pub async fn push_entry(&mut self, line: &[u8]) -> anyhow::Result<Vec<Reference>> {
         let seq = Seq(self.size());
         let stub = Stub::parse(line);
         let parsed = Entry::parse(line).map(Box::new);
@@ -339,13 +345,14 @@ impl<'a> Audit<'a> {
         NotProved {
             outcome,
             findings: format!("entry {seq}: {}", escaped(&error.to_string())),
+            listed: Vec::new(),
             involves_expiry: self.has_met_expiry,
             is_only_too_old: false,
         }
     }
 
     /// Audits a checkpoint that ends with the last entry.
-    pub(super) fn push_checkpoint(&mut self, checkpoint: &ParsedCheckpoint) {
+    pub fn push_checkpoint(&mut self, checkpoint: &ParsedCheckpoint) {
         self.replay
             .push_checkpoint(&label(checkpoint), &checkpoint.note);
         if std::mem::take(&mut self.has_changed) {
@@ -354,7 +361,7 @@ impl<'a> Audit<'a> {
     }
 
     /// Completes the audit. Fails with the findings if the ledger is not proved to its end.
-    pub(super) async fn finish(mut self) -> anyhow::Result<AuditSummary> {
+    pub async fn finish(mut self) -> anyhow::Result<AuditSummary> {
         while let Some(checkpoint) = self.checkpoints.next_upto(self.total).await? {
             self.replay
                 .push_beyond(&label(&checkpoint), &checkpoint.note);
@@ -364,7 +371,8 @@ impl<'a> Audit<'a> {
         let log = self.replay.log();
         let is_expiry_on = self.replay.is_expiry_on();
         self.replay.ignore_clock();
-        let report = require_proved(self.replay.finish(), self.has_met_expiry)?;
+        let (report, outside) = self.replay.finish_with_outside();
+        let report = require_proved(report, self.has_met_expiry)?;
 
         let size = report.size;
         let unsealed = report.unsealed;
@@ -378,6 +386,7 @@ impl<'a> Audit<'a> {
         let log = log.context("the ledger has no entries")?;
         Ok(AuditSummary {
             sealed: log.time,
+            reports: (report, outside),
             params: log.params,
             changes: self.changes,
             values: self.state,
@@ -391,7 +400,7 @@ impl<'a> Audit<'a> {
 }
 
 /// Returns the outputs and contents that an entry refers to.
-pub(super) fn references(entry: &Entry) -> Vec<Reference> {
+pub fn references(entry: &Entry) -> Vec<Reference> {
     let reference = |digest, len| Reference {
         name: (entry.tenant.clone(), digest),
         len,
@@ -433,6 +442,7 @@ fn require_proved(report: LedgerReport, involves_expiry: bool) -> anyhow::Result
         findings: findings.join("; "),
         involves_expiry,
         is_only_too_old: matches!(report.findings.as_slice(), [only] if only.code == "too-old"),
+        listed: report.findings,
     };
     Err(error.into())
 }

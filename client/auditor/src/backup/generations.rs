@@ -18,7 +18,7 @@ pub struct Generation {
 
 impl Generation {
     /// Returns the generation that follows `earlier`.
-    pub(super) fn after(earlier: &[Self], entries: u64, created: Micros) -> Self {
+    pub fn after(earlier: &[Self], entries: u64, created: Micros) -> Self {
         Self {
             number: earlier.last().map_or(1, |last| last.number + 1),
             entries,
@@ -26,7 +26,7 @@ impl Generation {
         }
     }
 
-    pub(super) fn from_format1(entries: u64) -> Self {
+    pub fn from_format1(entries: u64) -> Self {
         Self {
             number: 1,
             entries,
@@ -59,7 +59,7 @@ impl Retention {
         monthly: 3,
     };
 
-    pub(super) fn apply(self, generations: &mut Vec<Generation>) {
+    pub fn apply(self, generations: &mut Vec<Generation>) {
         let newest = generations.iter().rev().take(self.last.max(1));
         let mut retained: BTreeSet<_> = newest.map(|generation| generation.number).collect();
         retained.extend(last_of_each(generations, "2026-12-31".len()).take(self.daily));

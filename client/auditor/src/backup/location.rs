@@ -26,14 +26,14 @@ const UNPACKED_MAX: u64 = 1 << 30;
 /// Where a backup is.
 #[derive(Debug)]
 pub struct Location {
-    pub(super) storage: Storage,
+    pub storage: Storage,
     /// The nodes' archive, if the backup refers to its objects in place of copies.
-    pub(super) archive: Option<Storage>,
+    pub archive: Option<Storage>,
     /// The directory for the state of a full audit, if one was chosen.
-    pub(super) scratch: Option<PathBuf>,
+    pub scratch: Option<PathBuf>,
     from_versions: Mutex<BTreeMap<String, DamagedFile>>,
     /// Whether this is one branch, so that the others no longer matter.
-    pub(super) is_branch: bool,
+    pub is_branch: bool,
 }
 
 impl Location {
@@ -57,7 +57,7 @@ impl Location {
     }
 
     /// Opens the branch in a folder, or with `None` the first one.
-    pub(super) fn branch(&self, folder: Option<&str>, create: bool) -> anyhow::Result<Self> {
+    pub fn branch(&self, folder: Option<&str>, create: bool) -> anyhow::Result<Self> {
         self.storage.require_present()?;
 
         let root = self.storage.location();
@@ -80,14 +80,14 @@ impl Location {
     }
 
     /// Returns the number of bytes that were read so far, and the number written.
-    pub(super) fn traffic(&self) -> (u64, u64) {
+    pub fn traffic(&self) -> (u64, u64) {
         let archive = self.archive.as_ref().map_or(0, Storage::bytes_read);
         let storage = &self.storage;
         (storage.bytes_read() + archive, storage.bytes_written())
     }
 
     /// Returns the storage that holds a file.
-    pub(super) fn storage_for(&self, file: &File) -> anyhow::Result<&Storage> {
+    pub fn storage_for(&self, file: &File) -> anyhow::Result<&Storage> {
         if !file.archived {
             return Ok(&self.storage);
         }
@@ -97,7 +97,7 @@ impl Location {
     }
 
     /// Reads a file and verifies its digest. An old version stands in for a damaged file.
-    pub(super) async fn load(&self, file: &File) -> anyhow::Result<Bytes> {
+    pub async fn load(&self, file: &File) -> anyhow::Result<Bytes> {
         if file.archived {
             return self.load_current(file).await;
         }
@@ -105,14 +105,14 @@ impl Location {
     }
 
     /// Like [`Location::load`], without old versions.
-    pub(super) async fn load_current(&self, file: &File) -> anyhow::Result<Bytes> {
+    pub async fn load_current(&self, file: &File) -> anyhow::Result<Bytes> {
         let storage = self.storage_for(file)?;
         read_current(storage, &file.name, |stored| verified(file, stored)).await
     }
 
     /// Reads an archived file that differs from its digest, if it has stubs: the nodes rewrite it when
     /// entries expire. Only an audit can verify it.
-    pub(super) async fn load_rewritten(&self, file: &File) -> anyhow::Result<Option<Bytes>> {
+    pub async fn load_rewritten(&self, file: &File) -> anyhow::Result<Option<Bytes>> {
         if !file.archived {
             return Ok(None);
         }
@@ -122,7 +122,7 @@ impl Location {
     }
 
     /// Reads one of the backup's own files, or else its newest version that `decode` accepts.
-    pub(super) async fn read<T>(
+    pub async fn read<T>(
         &self,
         name: &str,
         decode: impl Fn(Bytes) -> Option<T>,
@@ -142,7 +142,7 @@ impl Location {
 
     /// Lists a folder's files, with those that only a delete marker hides. Returns `None` if the
     /// location has no lists.
-    pub(super) async fn list_with_deleted(
+    pub async fn list_with_deleted(
         &self,
         folder: &str,
     ) -> anyhow::Result<Option<BTreeSet<String>>> {
@@ -161,18 +161,18 @@ impl Location {
     }
 
     /// Stops counting a file as damaged for having been read from an old version.
-    pub(super) fn forget_read_from_version(&self, name: &str) {
+    pub fn forget_read_from_version(&self, name: &str) {
         locked(&self.from_versions).remove(name);
     }
 
     /// Returns the damaged files that were read from old versions since the last call.
-    pub(super) fn take_read_from_versions(&self) -> Vec<DamagedFile> {
+    pub fn take_read_from_versions(&self) -> Vec<DamagedFile> {
         let read = std::mem::take(&mut *locked(&self.from_versions));
         read.into_values().collect()
     }
 
     /// Writes a file of values and that of their digests, unless there are none.
-    pub(super) async fn store_values(
+    pub async fn store_values(
         &self,
         run: u64,
         entries: &Range<u64>,
@@ -189,12 +189,7 @@ impl Location {
     }
 
     /// Writes a file durably, for the run with this number.
-    pub(super) async fn store(
-        &self,
-        folder: &str,
-        run: u64,
-        contents: Vec<u8>,
-    ) -> anyhow::Result<File> {
+    pub async fn store(&self, folder: &str, run: u64, contents: Vec<u8>) -> anyhow::Result<File> {
         let sha3_256 = digest(&contents);
         let file = File {
             name: format!("{folder}/{run:012}-{}", sha3_256.split_at(32).0),
@@ -228,12 +223,12 @@ fn verified(file: &File, stored: Bytes) -> Option<Bytes> {
     (digest(&contents) == file.sha3_256).then_some(contents)
 }
 
-pub(super) fn digest(contents: &[u8]) -> String {
+pub fn digest(contents: &[u8]) -> String {
     hex::encode(sha3_256(contents))
 }
 
 /// Decompresses an archived object, or returns `None` if it is invalid or too large.
-pub(super) fn unpack(object: &[u8]) -> Option<Bytes> {
+pub fn unpack(object: &[u8]) -> Option<Bytes> {
     let mut contents = Vec::new();
     let mut decoder = MultiGzDecoder::new(object).take(UNPACKED_MAX);
     decoder.read_to_end(&mut contents).ok()?;
@@ -241,7 +236,7 @@ pub(super) fn unpack(object: &[u8]) -> Option<Bytes> {
 }
 
 /// Reads a range of a backup's entries, file by file.
-pub(super) struct EntryReader<'a> {
+pub struct EntryReader<'a> {
     location: &'a Location,
     files: std::vec::IntoIter<EntryFile>,
     remaining: Range<u64>,
@@ -249,7 +244,7 @@ pub(super) struct EntryReader<'a> {
 }
 
 impl<'a> EntryReader<'a> {
-    pub(super) fn new(location: &'a Location, files: &[EntryFile], range: Range<u64>) -> Self {
+    pub fn new(location: &'a Location, files: &[EntryFile], range: Range<u64>) -> Self {
         let files = files
             .iter()
             .filter(|stored| overlap(&stored.entries, &range));
@@ -262,14 +257,14 @@ impl<'a> EntryReader<'a> {
     }
 
     /// Gives stubs for these entries, and accepts the archived files that the nodes have rewritten.
-    #[cfg(feature = "server")]
-    pub(super) fn expiring(mut self, expired: &'a ExpiredSet) -> Self {
+    #[must_use]
+    pub fn expiring(mut self, expired: &'a ExpiredSet) -> Self {
         self.expired = Some(expired);
         self
     }
 
     /// Returns the next entries, or `None` at the end of the range.
-    pub(super) async fn next(&mut self) -> anyhow::Result<Option<Vec<Bytes>>> {
+    pub async fn next(&mut self) -> anyhow::Result<Option<Vec<Bytes>>> {
         let Range { start, end } = self.remaining;
         if start >= end {
             return Ok(None);
@@ -323,6 +318,6 @@ impl<'a> EntryReader<'a> {
     }
 }
 
-pub(super) fn overlap(a: &Range<u64>, b: &Range<u64>) -> bool {
+pub fn overlap(a: &Range<u64>, b: &Range<u64>) -> bool {
     a.start < b.end && b.start < a.end
 }

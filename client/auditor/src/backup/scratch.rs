@@ -5,20 +5,20 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::Context as _;
-use candor_node::cluster::restore::SCRATCH_PREFIX;
+use candor_storage::file::SCRATCH_PREFIX;
 use tempfile::TempDir;
 
 /// The file in a directory that is locked while the directory is in use.
 const LOCK: &str = "lock";
 
 /// A directory that is removed when this is dropped.
-pub(super) struct Scratch {
+pub struct Scratch {
     directory: TempDir,
     _lock: File,
 }
 
 impl Scratch {
-    pub(super) fn create(parent: &Path) -> anyhow::Result<Self> {
+    pub fn create(parent: &Path) -> anyhow::Result<Self> {
         let create = || {
             // It holds every tenant's subjects, and its parent may be shared with other users.
             let directory = tempfile::Builder::new()
@@ -35,13 +35,13 @@ impl Scratch {
         create().with_context(|| format!("cannot use `{}`", parent.display()))
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         self.directory.path()
     }
 }
 
 /// Removes what killed processes left, which may hold contents that were erased since.
-pub(super) fn remove_abandoned(parent: &Path) -> std::io::Result<()> {
+pub fn remove_abandoned(parent: &Path) -> std::io::Result<()> {
     for entry in fs::read_dir(parent)? {
         let entry = entry?;
         if entry

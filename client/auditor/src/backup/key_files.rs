@@ -5,8 +5,8 @@ use anyhow::ensure;
 use super::directory::Writer;
 use super::location::{Location, digest};
 
-pub(super) const FOLDER: &str = "keys";
-pub(super) const COPIES: u64 = 2;
+pub const FOLDER: &str = "keys";
+pub const COPIES: u64 = 2;
 
 /// Fails if a copy of a branch's newest set of keys is damaged, or if it has lost them all.
 pub async fn require_intact_keys(branch: &Location) -> anyhow::Result<()> {
@@ -30,7 +30,7 @@ pub async fn require_intact_keys(branch: &Location) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub(super) async fn is_damaged(branch: &Location, name: &str) -> anyhow::Result<bool> {
+pub async fn is_damaged(branch: &Location, name: &str) -> anyhow::Result<bool> {
     let parts: Vec<_> = name.split('-').collect();
     let [_, expected, _] = parts.as_slice() else {
         return Ok(false);
@@ -40,12 +40,12 @@ pub(super) async fn is_damaged(branch: &Location, name: &str) -> anyhow::Result<
     Ok(bytes.is_some_and(|bytes| checksum(&bytes) != *expected))
 }
 
-pub(super) fn checksum(ciphertext: &[u8]) -> String {
+pub fn checksum(ciphertext: &[u8]) -> String {
     format!("{:.16}", digest(ciphertext))
 }
 
 /// Returns the sets with their numbers, oldest first. A `#` marks an interrupted write.
-pub(super) async fn list(branch: &Location) -> anyhow::Result<Vec<(u64, String)>> {
+pub async fn list(branch: &Location) -> anyhow::Result<Vec<(u64, String)>> {
     let number = |name: &str| name.split(['/', '-']).nth(1)?.parse().ok();
     let names = branch
         .storage

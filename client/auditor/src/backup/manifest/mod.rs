@@ -38,72 +38,72 @@ const CHECKED_WHOLE_BYTES_MAX: u64 = 64 << 20;
 /// The files and generations of a backup.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Manifest {
+pub struct Manifest {
     /// The number under which it is published; 0 in format 1.
-    pub(super) number: u64,
+    pub number: u64,
     /// The number of entries.
-    pub(super) size: u64,
+    pub size: u64,
     /// The number of entries that the newest checkpoint covers.
-    pub(super) sealed: u64,
+    pub sealed: u64,
     /// Oldest first.
-    pub(super) generations: Vec<Generation>,
+    pub generations: Vec<Generation>,
     /// In ledger order. An archived file may overlap its neighbours.
-    pub(super) entries: Vec<EntryFile>,
-    pub(super) checkpoints: Vec<CheckpointFile>,
-    pub(super) values: Vec<ValueFile>,
-    pub(super) absent: Vec<AbsentFile>,
+    pub entries: Vec<EntryFile>,
+    pub checkpoints: Vec<CheckpointFile>,
+    pub values: Vec<ValueFile>,
+    pub absent: Vec<AbsentFile>,
     /// Files with erased values or expired entries, of which no version may remain.
-    pub(super) obsolete: Vec<String>,
+    pub obsolete: Vec<String>,
     /// The state of the audit at the newest generation, in hexadecimal.
-    pub(super) audit: Option<String>,
+    pub audit: Option<String>,
     /// The times of the last scheduled verification and trial restore.
-    pub(super) verified: Option<u64>,
-    pub(super) rehearsed: Option<u64>,
+    pub verified: Option<u64>,
+    pub rehearsed: Option<u64>,
     /// The outputs that no node had, which format 1 lists in the manifest itself.
     #[serde(skip)]
-    pub(super) format1_absent: Vec<ValueName>,
+    pub format1_absent: Vec<ValueName>,
 }
 
 /// A file listed in a manifest.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct File {
-    pub(super) name: String,
+pub struct File {
+    pub name: String,
     /// The digest of the contents; of an archived file, after decompression.
-    pub(super) sha3_256: String,
+    pub sha3_256: String,
     /// The stored length, which format 1 lacks.
-    pub(super) len: Option<u64>,
+    pub len: Option<u64>,
     /// The run that last wrote or verified it.
     #[serde(default)]
-    pub(super) checked: u64,
+    pub checked: u64,
     /// Whether it is an object in the nodes' archive.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) archived: bool,
+    pub archived: bool,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct EntryFile {
-    pub(super) entries: Range<u64>,
-    pub(super) file: File,
+pub struct EntryFile {
+    pub entries: Range<u64>,
+    pub file: File,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct CheckpointFile {
-    pub(super) tier: Tier,
+pub struct CheckpointFile {
+    pub tier: Tier,
     /// Bounds for the tree sizes of its checkpoints.
-    pub(super) first: u64,
-    pub(super) last: u64,
+    pub first: u64,
+    pub last: u64,
     /// The ledger time of the last.
-    pub(super) sealed: u64,
-    pub(super) file: File,
+    pub sealed: u64,
+    pub file: File,
 }
 
 /// How long checkpoints are kept. A file has one tier, so that thinning never rewrites it.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Tier {
+pub enum Tier {
     /// Followed by another in the same minute.
     Recent,
     /// The last of their minutes.
@@ -118,33 +118,33 @@ pub(super) enum Tier {
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct ValueFile {
+pub struct ValueFile {
     /// The entries that refer to its values.
-    pub(super) entries: Range<u64>,
-    pub(super) file: File,
+    pub entries: Range<u64>,
+    pub file: File,
     /// The first bytes of each value's digest, by which an erasure finds the file. Format 1 has none.
-    pub(super) digests: Option<File>,
+    pub digests: Option<File>,
 }
 
 /// A list of values that entries refer to, but that no node had.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct AbsentFile {
-    pub(super) entries: Range<u64>,
-    pub(super) count: u64,
-    pub(super) file: File,
+pub struct AbsentFile {
+    pub entries: Range<u64>,
+    pub count: u64,
+    pub file: File,
 }
 
 impl Manifest {
     /// Loads a manifest, or returns `None` if it does not exist.
-    pub(super) async fn load(storage: &Storage, name: &str) -> anyhow::Result<Option<Self>> {
+    pub async fn load(storage: &Storage, name: &str) -> anyhow::Result<Option<Self>> {
         let bytes = storage.read(name).await?;
         bytes
             .map(|bytes| Self::decode(storage, name, &bytes))
             .transpose()
     }
 
-    pub(super) fn decode(storage: &Storage, name: &str, bytes: &[u8]) -> anyhow::Result<Self> {
+    pub fn decode(storage: &Storage, name: &str, bytes: &[u8]) -> anyhow::Result<Self> {
         let corrupt = || DamagedFile::corrupt(storage, name);
         let end = bytes.iter().position(|byte| *byte == b'\n');
         let (head, body) = bytes.split_at(end.ok_or_else(corrupt)?);
@@ -165,14 +165,14 @@ impl Manifest {
         Ok(manifest.ok_or_else(corrupt)?)
     }
 
-    pub(super) fn encode(&self) -> anyhow::Result<Bytes> {
+    pub fn encode(&self) -> anyhow::Result<Bytes> {
         let body = format!("\n{}\n", serde_json::to_string(self)?);
         let digest = hex::encode(sha3_256(body.as_bytes()));
         Ok(format!("{MAGIC} {digest}{body}").into())
     }
 
     /// Returns every file that the backup needs.
-    pub(super) fn files(&mut self) -> impl Iterator<Item = &mut File> {
+    pub fn files(&mut self) -> impl Iterator<Item = &mut File> {
         let entries = self.entries.iter_mut().map(|stored| &mut stored.file);
         let checkpoints = self.checkpoints.iter_mut().map(|stored| &mut stored.file);
         let values = self
@@ -184,29 +184,29 @@ impl Manifest {
     }
 
     /// Returns the file with the checkpoint at which a run ended.
-    pub(super) fn end_at(&self, size: u64) -> Option<&CheckpointFile> {
+    pub fn end_at(&self, size: u64) -> Option<&CheckpointFile> {
         self.checkpoints
             .iter()
             .find(|file| file.tier == Tier::End && file.last == size)
     }
 
     /// Returns the size of the entries and values.
-    pub(super) fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         let entries = self.entries.iter().map(|stored| &stored.file);
         let values = self.values.iter().map(|stored| &stored.file);
         entries.chain(values).filter_map(|file| file.len).sum()
     }
 
-    pub(super) fn is_checked_in_shares(&self) -> bool {
+    pub fn is_checked_in_shares(&self) -> bool {
         self.bytes() > CHECKED_WHOLE_BYTES_MAX
     }
 
     /// Counts the values that no node had.
-    pub(super) fn absent_count(&self) -> u64 {
+    pub fn absent_count(&self) -> u64 {
         self.absent.iter().map(|list| list.count).sum()
     }
 
-    pub(super) fn status(&self) -> Status {
+    pub fn status(&self) -> Status {
         Status {
             entries: self.size,
             generations: self.generations.len(),

@@ -8,7 +8,7 @@ use super::manifest::File;
 
 /// Returns a file's values, and its damage if it is corrupt. A missing file is an error, because it
 /// may only be late, as in a copy of the backup that is not finished.
-pub(super) async fn load_values(
+pub async fn load_values(
     location: &Location,
     file: &File,
 ) -> anyhow::Result<(Vec<Value>, Option<DamagedFile>)> {
@@ -22,8 +22,7 @@ pub(super) async fn load_values(
     }
 }
 
-#[cfg(feature = "server")]
-pub(super) fn describe_salvage(damage: &DamagedFile) -> String {
+pub fn describe_salvage(damage: &DamagedFile) -> String {
     if damage.is_corrupt {
         format!("{damage}; its intact contents are restored")
     } else {
