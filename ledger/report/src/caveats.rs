@@ -24,3 +24,7 @@ pub(crate) const OPERATORS_LIST: &str = "that nothing is missing, which is the o
 /// For a report on a person that has no proof from the index.
 pub(crate) const UNPROVED_LIST: &str =
     "that nothing is missing, which is the operator's word: the report has no proof of it";
+
+/// For evidence that was made while the policy's witnesses did not answer.
+pub(crate) const UNWITNESSED_END: &str =
+    "your witnesses have not signed its end, so it is only an extract: ask for new evidence";

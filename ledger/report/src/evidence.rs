@@ -9,6 +9,7 @@ use candor_ledger::policy::Policy;
 use candor_ledger::verify::{ExpectedEvidence, Outcome, Report, verify_evidence_with_contents};
 use candor_records::case::evidence_set::EvidenceSet;
 
+use crate::caveats;
 use crate::contents::{CaseContents, ShownContents, StatedTexts};
 use crate::end::{is_revocation_file, is_whole};
 use crate::entries::own_entries;
@@ -27,6 +28,8 @@ pub struct VerifiedEvidence {
     pub age: Age,
     /// Whether the file does not prove where its subject's entries end.
     pub is_extract: bool,
+    /// Whether the policy requires witnesses, and the subject's last entry lacks them.
+    has_unwitnessed_end: bool,
 }
 
 impl VerifiedEvidence {
@@ -68,9 +71,12 @@ impl VerifiedEvidence {
             None => {}
         }
         let newest = entries.last().map(|entry| entry.time);
+        let has_unwitnessed_end = policy.witnessed().is_some()
+            && outside.witnessed < entries.last().and_then(|last| last.seq.size_including());
         Self {
             age: Age::new(newest, &report.notes, &outside),
-            is_extract: !is_whole(&own),
+            is_extract: has_unwitnessed_end || !is_whole(&own),
+            has_unwitnessed_end,
             report,
             outside,
             contents,
@@ -93,9 +99,6 @@ impl VerifiedEvidence {
         let first = best.map_or(set.first(), |(_, file)| file);
         let mut verified = Self::new(first, policy, expected, options);
 
-        let own = set.files().map(|file| own_entries(&file.evidence));
-        verified.is_extract = !is_whole(&own.collect::<Vec<_>>());
-
         let any_subject = ExpectedEvidence {
             subject: None,
             ..expected.clone()
@@ -103,7 +106,6 @@ impl VerifiedEvidence {
         let mut further = Vec::new();
         for file in set.files().filter(|file| !std::ptr::eq(*file, first)) {
             let mut other = Self::new(file, policy, &any_subject, options);
-            other.is_extract = verified.is_extract;
             // An old revocation does not make the case that it accompanies old.
             if is_revocation_file(&own_entries(&file.evidence)) {
                 other.age = verified.age.clone();
@@ -113,6 +115,16 @@ impl VerifiedEvidence {
             verified.contents.counts += contents.counts;
             verified.contents.texts.append(&mut contents.texts);
             further.push((file, other));
+        }
+
+        let own: Vec<_> = set
+            .files()
+            .map(|file| own_entries(&file.evidence))
+            .collect();
+        verified.has_unwitnessed_end |= further.iter().any(|(_, other)| other.has_unwitnessed_end);
+        verified.is_extract = verified.has_unwitnessed_end || !is_whole(&own);
+        for (_, other) in &mut further {
+            other.is_extract = verified.is_extract;
         }
         ((first, verified), further)
     }
@@ -140,6 +152,12 @@ impl VerifiedEvidence {
             results: &self.contents.results,
         };
         let basis = (&self.report, &self.outside);
-        of_evidence(shown, basis, self.age.clone(), stated).with_contents(self.contents.clone())
+        let mut summary = of_evidence(shown, basis, self.age.clone(), stated);
+        if self.has_unwitnessed_end && self.report.outcome == Outcome::Proved {
+            summary
+                .warnings
+                .insert(0, caveats::UNWITNESSED_END.to_owned());
+        }
+        summary.with_contents(self.contents.clone())
     }
 }

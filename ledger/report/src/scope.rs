@@ -84,6 +84,9 @@ pub struct Expected {
     pub(crate) bare_id: Option<String>,
     /// That ID, once a report has proved it as its session.
     pub(crate) session: Option<String>,
+    /// Lets tests of a report's other parts do without a ledger that records each variant.
+    #[cfg(test)]
+    pub(crate) waives_receipt: bool,
 }
 
 impl Scope {

@@ -23,6 +23,7 @@ use crate::{Bundle, Expected, Scope, Verification, timeline_html, verify};
 mod case_files;
 mod conversations;
 mod edits;
+mod ends;
 mod periods;
 mod words;
 
@@ -81,11 +82,18 @@ fn stored(layout: u32, name: &str) -> String {
     text.unwrap().replace("\r\n", "\n")
 }
 
+fn without_receipt() -> Expected {
+    Expected {
+        waives_receipt: true,
+        ..Expected::default()
+    }
+}
+
 fn verified(page: &str) -> Verification {
     let policy = Policy::parse(&fs::read_to_string(path("reports/policy")).unwrap()).unwrap();
     let bundle = Bundle::parse(page).unwrap();
     let options = AuditOptions::default();
-    verify(page, &bundle, &policy, &Expected::default(), &options).unwrap()
+    verify(page, &bundle, &policy, &without_receipt(), &options).unwrap()
 }
 
 #[test]

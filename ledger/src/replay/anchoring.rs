@@ -34,6 +34,9 @@ use super::stored_stamps::StoredStamps;
 /// stored within minutes of its seal.
 const RECENT_SEALS_MAX: usize = 1 << 16;
 
+/// The time after which the witnesses sign a ledger even if it is idle.
+const IDLE_MS: u64 = 3_600_000;
+
 /// The number of stored time stamps that a report lists: the newest.
 const STORED_STAMPS_MAX: usize = 16;
 
@@ -99,7 +102,7 @@ struct RecentSeal {
 #[derive(Clone, Copy)]
 struct UnwitnessedTail {
     first: TreeSize,
-    /// When the first of its entries that need a witness was sealed.
+    /// When the first of its entries that need a witness was sealed, or a head was due without one.
     from: Micros,
     /// The time of the newest checkpoint.
     to: Micros,
@@ -111,11 +114,7 @@ impl UnwitnessedTail {
     }
 
     fn caveat(self) -> String {
-        let span = clock::interval(self.from, self.to);
-        format!(
-            "its last {span}, from entry {} on, is not witnessed yet, and is the operator's word",
-            self.first
-        )
+        Caveat::UnwitnessedTail.with(&[&clock::interval(self.from, self.to), &self.first])
     }
 
     fn advice(self) -> String {
@@ -435,12 +434,12 @@ impl Replay<'_> {
     /// Returns the entries after the first `witnessed`, unless none needs a witness or they reach
     /// back beyond the recent seals.
     fn unwitnessed_tail(&self, witnessed: TreeSize, sealed: Micros) -> Option<UnwitnessedTail> {
-        self.outside.recent_seal_at(witnessed)?;
+        let last_witnessed = self.outside.recent_seal_at(witnessed)?.time;
         let mut seals = self.outside.recent.iter();
         let first = seals.find(|seal| seal.to_witness > witnessed)?;
         Some(UnwitnessedTail {
             first: witnessed,
-            from: first.time,
+            from: first.time.min(last_witnessed.plus_millis(IDLE_MS)),
             to: sealed,
         })
     }

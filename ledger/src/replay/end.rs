@@ -201,10 +201,8 @@ impl Replay<'_> {
             more => format!(", and neither are {more} later ones"),
         };
         if self.allow_missing_checkpoints {
-            self.caveats.push(format!(
-                "the checkpoint of size {size} is not available{more}: pruned in the \
-                     meantime, or withheld"
-            ));
+            let caveat = Caveat::CheckpointsUnkept.with(&[size, &more]);
+            self.caveats.push(caveat);
             return;
         }
 

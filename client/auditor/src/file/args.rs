@@ -187,7 +187,7 @@ impl VerifyArgs {
             ),
             ("--origin", self.origin.is_some(), has_origin),
             ("--tenant", self.tenant.is_some(), has_tenant),
-            ("a subject", self.subject.is_some(), has_subject),
+            ("--subject", self.subject.is_some(), has_subject),
             ("--request", self.index.request().is_some(), has_subject),
             (
                 "--approver",
@@ -210,7 +210,11 @@ impl VerifyArgs {
                 has_subject,
             ),
             ("--require dated", requires(Requirement::Dated), has_history),
-            ("an age", has_age_flag, kind != Kind::Misbehaviour),
+            (
+                "--max-age or --until",
+                has_age_flag,
+                kind != Kind::Misbehaviour,
+            ),
         ];
         let mut flags = flags.into_iter();
         let (flag, ..) = flags.find(|(_, is_set, can_meet)| *is_set && !can_meet)?;

@@ -9,6 +9,7 @@ use crate::read::ReadError;
 /// Replays the ledger in a backup, and checks each stored output against its entry.
 #[cfg(feature = "backups")]
 pub(super) fn verify(args: &VerifyArgs, policy: &Policy) -> Result<Verdict, ReadError> {
+    use candor_ledger::internal::caveat::Caveat;
     use candor_ledger::replay::Replay;
     use candor_report::summary::Age;
 
@@ -37,17 +38,18 @@ pub(super) fn verify(args: &VerifyArgs, policy: &Policy) -> Result<Verdict, Read
     match runtime.block_on(verify) {
         Ok((verified, (report, outside))) => {
             verdict.claim = format!(
-                "{}; entries: {}; outputs: {}; outputs that no node had: {}",
-                verdict.claim,
-                verified.backup.entries,
-                verified.outputs,
-                verified.backup.missing_outputs
+                "the backup is whole; entries: {}; outputs: {}; outputs that no node had: {}",
+                verified.backup.entries, verified.outputs, verified.backup.missing_outputs
             );
             verdict.age = Some(Age::new(verified.backup.sealed, &[], &outside));
             verdict.origin = report.origin;
             verdict.outside = Some(outside);
             verdict.note = report.newest;
+
+            // A backup's tail keeps only some of its checkpoints.
             verdict.caveats = report.caveats;
+            let is_unkept = |caveat: &str| Caveat::of(caveat) == Some(Caveat::CheckpointsUnkept);
+            verdict.caveats.retain(|caveat| !is_unkept(caveat));
         }
         Err(error) => verdict.findings = findings_of(&error),
     }

@@ -223,7 +223,8 @@ async fn no_cut_hides_that_an_answer_was_revoked() {
         &format!("cache set {request} --hardware-class a100 --ttl 1d --decision claim answer"),
     );
     let result = stored["fingerprint"].as_str().unwrap();
-    let call = format!("--field=model=helper --field=model_version=1 --field=fingerprint={result}");
+    let digest = result.trim_start_matches("fingerprint:");
+    let call = format!("--field=model=helper --field=model_version=1 --field=fingerprint={digest}");
     run(folder, &format!("record add claim --kind=inference {call}"));
     run(folder, &format!("evidence {result} --out earlier.json"));
     run(folder, &format!("cache revoke {result} --reason incorrect"));

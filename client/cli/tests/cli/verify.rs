@@ -40,11 +40,19 @@ fn expect(dir: &Path, arguments: &str, status: i32, part: &str) {
     let text = run("--output=table");
     let json = run("--output=json");
     let mut printed = output_text(&text);
-    let is_common =
-        |line: &&str| !line.starts_with("no receipt") && !line.starts_with("rules kept");
+    let verdict = String::from_utf8_lossy(&text.stdout);
+    let labels: Vec<_> = verdict
+        .lines()
+        .take(3)
+        .map(|line| line[..14].trim())
+        .collect();
     assert!(
-        printed.lines().filter(is_common).count() <= 8,
-        "{arguments}: {printed}"
+        labels.is_empty() || labels == ["genuine", "answer", "rules kept"],
+        "{verdict}"
+    );
+    assert!(
+        verdict.lines().all(|line| line.chars().count() <= 120),
+        "{verdict}"
     );
     if !printed.contains(part) {
         printed = output_text(&run("--verbose"));
@@ -56,10 +64,6 @@ fn expect(dir: &Path, arguments: &str, status: i32, part: &str) {
     assert_eq!(report["exit_code"], status, "{arguments}: {report}");
 
     let audited = run_with(Command::new(auditor_program()), "--output=json");
-    if output_text(&audited).contains("a backup, which only the program `candor` reads") {
-        assert_eq!(audited.status.code(), Some(3), "{arguments}");
-        return;
-    }
     assert_eq!(audited.status.code(), Some(status), "{arguments}");
     let verdict: Value = serde_json::from_slice(&audited.stdout).unwrap();
     assert_eq!(without_age(&verdict), without_age(&report), "{arguments}");
@@ -223,7 +227,18 @@ fn requests_and_policies_are_never_ignored(dir: &Path) {
     expect(dir, "page --tenant rival", 4, "other-tenant");
     expect(dir, "later-feed --require complete", 4, "not-complete");
     expect(dir, "checkpoint --subject decision:loan-17", 3, "--subject");
-    expect(dir, "receipt --person ann", 3, "complete answer");
+    expect(dir, "receipt --person ann", 3, "against --person");
+    expect(
+        dir,
+        "evidence --decision loan-17 --max-unwitnessed 1m",
+        0,
+        "PROVED",
+    );
+    expect(dir, "evidence --decision loan-18", 4, "other-subject");
+    expect(dir, "evidence --until 2999-01-01", 4, "range-not-covered");
+    for file in ["backup", "node-1", "checkpoint", "feed"] {
+        expect(dir, &format!("{file} --origin other"), 4, "other-origin");
+    }
     shell(dir, "cp policy backup/policy");
     for arguments in [
         "export --trust export/policy.txt",

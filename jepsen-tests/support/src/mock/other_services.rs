@@ -1,6 +1,8 @@
 //! The services that a client asks on the side. The mock cluster has no register, no gateways and
 //! no anchor.
 
+use candor_ledger::ids::RequestId;
+use candor_ledger::internal::issued;
 use candor_ledger::rules::RULES_V1;
 use candor_proto::record_v1 as wire;
 use candor_proto::record_v1::gateway_service_server::GatewayService;
@@ -9,6 +11,7 @@ use candor_proto::record_v1::tenant_service_server::TenantService;
 use tonic::{Request as Rpc, Response, Status};
 
 use super::service::Node;
+use super::{TENANT, lock};
 
 /// Implements a service whose calls each have one response.
 macro_rules! constant_service {
@@ -39,10 +42,50 @@ constant_service!(GatewayService {
     poll_flush(PollFlushRequest) -> PollFlushResponse = refused();
 });
 
-constant_service!(IssueService {
-    find_head(FindHeadRequest) -> FindHeadResponse = Ok(wire::FindHeadResponse::default());
-    poll_round(PollRoundRequest) -> PollRoundResponse = refused();
-    record_end(RecordEndRequest) -> RecordEndResponse = refused();
-    record_report(RecordReportRequest) -> RecordReportResponse = refused();
-    request_round(RequestRoundRequest) -> RequestRoundResponse = refused();
-});
+#[tonic::async_trait]
+impl IssueService for Node {
+    async fn record_report(
+        &self,
+        rpc: Rpc<wire::RecordReportRequest>,
+    ) -> Result<Response<wire::RecordReportResponse>, Status> {
+        let rpc = rpc.into_inner();
+        let operation = issued::operation((*rpc.digest).try_into().unwrap());
+        let mut cluster = lock(&self.cluster);
+        let seq = cluster.size();
+        cluster.ask(
+            TENANT,
+            RequestId::parse(&rpc.request_id).unwrap(),
+            operation,
+        );
+        cluster.seal();
+        Ok(Response::new(wire::RecordReportResponse { seq }))
+    }
+
+    async fn record_end(
+        &self,
+        _: Rpc<wire::RecordEndRequest>,
+    ) -> Result<Response<wire::RecordEndResponse>, Status> {
+        refused()
+    }
+
+    async fn find_head(
+        &self,
+        _: Rpc<wire::FindHeadRequest>,
+    ) -> Result<Response<wire::FindHeadResponse>, Status> {
+        Ok(Response::new(wire::FindHeadResponse::default()))
+    }
+
+    async fn poll_round(
+        &self,
+        _: Rpc<wire::PollRoundRequest>,
+    ) -> Result<Response<wire::PollRoundResponse>, Status> {
+        refused()
+    }
+
+    async fn request_round(
+        &self,
+        _: Rpc<wire::RequestRoundRequest>,
+    ) -> Result<Response<wire::RequestRoundResponse>, Status> {
+        refused()
+    }
+}

@@ -75,8 +75,8 @@ pub struct Summary {
     pub rules: String,
     /// Whether the file does not prove how its cases or outputs ended.
     pub is_extract: bool,
-    /// Why the file is not accepted, in everyday words.
-    refusal: String,
+    /// Whether the file is genuine, or why it is not accepted, in everyday words.
+    genuine: String,
     /// For a report, the two halves of `answer`: on the file, and on whether its cases kept the rules.
     pub(super) halves: Option<(String, String)>,
     /// Whether anybody could have changed some of what the file shows.
@@ -161,7 +161,7 @@ impl Summary {
             details: Vec::new(),
             rules: NOT_JUDGED.to_owned(),
             is_extract: false,
-            refusal: refusal::describe(basis.outcome, basis.findings),
+            genuine: genuine(&basis),
             answer,
             no_answer: match basis.outcome {
                 Outcome::Tampered => "None: this contradicts what was signed. Do not rely on it",
@@ -251,7 +251,7 @@ impl Summary {
         let genuine = if self.lacks_receipt {
             ONLY_RECORDS
         } else {
-            GENUINE
+            &self.genuine
         };
         let headline = brief(&self.headline);
         let mut further: Vec<_> = self.details.iter().map(|detail| brief(detail)).collect();
@@ -301,7 +301,7 @@ impl Summary {
             .split_once(". ")
             .unwrap_or((self.no_answer, ""));
         let mut lines = vec![
-            ("genuine", self.refusal.clone()),
+            ("genuine", self.genuine.clone()),
             ("answer", answer.to_owned()),
             ("rules kept", "Not judged".to_owned()),
         ];
@@ -429,6 +429,18 @@ impl Summary {
 
     fn remarks(&self) -> Vec<String> {
         [self.other_warnings(), self.notes.clone()].concat()
+    }
+}
+
+fn genuine(basis: &Basis<'_>) -> String {
+    if basis.outcome != Outcome::Proved {
+        return refusal::describe(basis.outcome, basis.findings);
+    }
+
+    let is_tail = |caveat: &&String| Caveat::of(caveat) == Some(Caveat::UnwitnessedTail);
+    match basis.caveats.iter().find(is_tail) {
+        Some(tail) => format!("Yes, but {tail}"),
+        None => GENUINE.to_owned(),
     }
 }
 

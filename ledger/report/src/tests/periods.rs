@@ -238,7 +238,7 @@ impl Ledger {
             &bundle,
             cases,
             &policy,
-            &Expected::default(),
+            &super::without_receipt(),
             &options,
         )
         .unwrap()
@@ -767,7 +767,7 @@ fn the_question_is_the_strongest_that_the_policy_and_the_date_allow() {
 
     let own = ledger.indexed.sample.policy();
     let ask = |bundle: &Bundle, policy, change: &dyn Fn(&mut Expected)| {
-        let mut expected = Expected::default();
+        let mut expected = super::without_receipt();
         expected.index.allow_unchecked = true;
         change(&mut expected);
         let page = bundle.render().unwrap();

@@ -17,7 +17,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::conversations::{CASE, Conversation, STRANGERS_WORDS, SYSTEM_PROMPT};
 use crate::contents::{CaseContents, StatedTexts};
 use crate::summary::{StatedQuestion, Summary, of_report};
-use crate::{Bundle, Completeness, Expected, Gap, TimelinePage, VerifiedEvidence, verify};
+use crate::{Bundle, Completeness, Gap, TimelinePage, VerifiedEvidence, verify};
 
 /// Returns one conversation of each variant, with the generator that made it.
 fn conversations() -> impl Iterator<Item = (Conversation, Rng)> {
@@ -45,7 +45,7 @@ fn check_evidence(chat: &Conversation, file: &EvidenceFile, page: Option<&str>) 
 /// Checks a page as its recipient does without any flag, under a policy that has no checker.
 fn check_page(chat: &Conversation, page: &str, bundle: &Bundle) -> Summary {
     let policy = chat.ledger.indexed.sample.policy();
-    let mut expected = Expected::default();
+    let mut expected = super::without_receipt();
     expected.index.allow_unchecked = true;
     let verified = verify(page, bundle, &policy, &expected, &AuditOptions::default()).unwrap();
     of_report(&verified, &StatedQuestion::default())

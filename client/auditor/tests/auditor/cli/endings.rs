@@ -4,8 +4,10 @@ use std::fs;
 use std::sync::LazyLock;
 
 use candor_ledger::canonical;
+use candor_ledger::entry::{Body, RecordRead, Subject};
 use candor_ledger::evidence::Claim;
 use candor_ledger::ids::Seq;
+use candor_ledger::internal::{END_SEQ, parts_digest};
 use candor_report::{Bundle, Scope, Span};
 use candor_test_support::sample::{Sample, TENANT};
 use serde_json::{Value, json};
@@ -31,20 +33,34 @@ const RECORDS: [[&str; 3]; 13] = [
 ];
 
 static LEDGER: LazyLock<Sample> = LazyLock::new(|| {
-    let mut sample = Sample::new("endings");
-    for [subject, kind, fields] in RECORDS {
-        let fields = canonical::parse(fields.as_bytes()).unwrap();
-        sample.record_of(TENANT, subject, kind, fields.as_object().unwrap().clone());
-    }
+    let mut sample = recorded_up_to(14);
     sample.seal();
     sample
 });
 
+fn recorded_up_to(last: u64) -> Sample {
+    let mut sample = Sample::new("endings");
+    for ([subject, kind, fields], _) in RECORDS.into_iter().zip(2..=last) {
+        let fields = canonical::parse(fields.as_bytes()).unwrap();
+        sample.record_of(TENANT, subject, kind, fields.as_object().unwrap().clone());
+    }
+    sample
+}
+
 /// Verifies evidence with these entries and one claim. Returns the verdict as JSON and as text.
 fn verify(subject: &str, seqs: &[u64], claim: Claim) -> (Value, String) {
+    verify_in(&LEDGER, subject, seqs, claim)
+}
+
+fn verify_in(
+    ledger: &'static Sample,
+    subject: &str,
+    seqs: &[u64],
+    claim: Claim,
+) -> (Value, String) {
     let seqs: Vec<_> = seqs.iter().copied().map(Seq).collect();
-    let evidence = LEDGER.evidence(TENANT, subject, &seqs).claim(claim);
-    let fixture = Fixture::with(&LEDGER);
+    let evidence = ledger.evidence(TENANT, subject, &seqs).claim(claim);
+    let fixture = Fixture::with(ledger);
     fs::write(
         fixture.path("evidence.json"),
         evidence.finish().unwrap().render(),
@@ -87,12 +103,23 @@ fn a_verdict_names_an_override_a_retraction_and_a_models_failure() {
         ),
     ];
     for (subject, seqs, ending) in expected {
-        let (json, text) = verify(subject, seqs, events(1, 1));
-        assert_eq!(json["endings"][0]["ending"], ending, "{text}");
-        assert!(
-            text.contains(&format!("Yes: the result shown is \"{ending}\";")),
-            "{text}"
+        let mut ledger = recorded_up_to(*seqs.last().unwrap());
+        let end = RecordRead {
+            seq: END_SEQ,
+            role: "end".to_owned(),
+            digest: parts_digest(&[Seq(seqs[0])].into()),
+        };
+        let end = ledger.push(
+            TENANT,
+            Subject::parse(subject).unwrap(),
+            Body::RecordRead(Box::new(end)),
         );
+        ledger.seal();
+        let ledger = Box::leak(Box::new(ledger));
+
+        let (json, text) = verify_in(ledger, subject, &[seqs, &[end.0]].concat(), events(1, 1));
+        assert_eq!(json["endings"][0]["ending"], ending, "{text}");
+        assert!(text.contains(&format!("Z: {ending}")), "{text}");
     }
 }
 
@@ -114,23 +141,21 @@ fn evidence_with_an_entry_cut_from_its_middle_is_not_proved() {
 
 #[test]
 fn a_part_of_a_case_does_not_pass_for_all_of_it() {
-    let (_, text) = verify("decision:loan", &[2], events(1, 1));
-    assert!(
-        text.contains("which could change the result and be older than this file"),
-        "{text}"
-    );
+    let (json, text) = verify("decision:loan", &[2], events(1, 1));
+    assert_eq!(json["extract"], true, "{text}");
 
     let without_start = verify("decision:loan", &[3, 4], events(2, 3));
     let persons_extract = verify("decision:loan", &[2, 5], Claim::Entry { seq: Seq(2) });
     for ((json, text), missing) in [(without_start, 1), (persons_extract, 2)] {
-        assert_eq!(json["endings"][0]["missing_entries"], missing, "{text}");
-        assert_eq!(json["endings"][0]["case"], Value::Null);
+        assert_eq!(json["endings"], json!([]), "{text}");
         assert!(
-            text.contains("an extract does not show how it ended"),
+            text.contains("answer        An extract, which does not show how it ended"),
             "{text}"
         );
         assert!(
-            text.contains(&format!("missing before the last one shown: {missing}")),
+            json["warnings"]
+                .to_string()
+                .contains(&format!("missing before the last one shown: {missing}")),
             "{text}"
         );
     }

@@ -258,7 +258,8 @@ fn changed_evidence_exits_1_and_names_the_entry() {
 
     let screen = text(&fixture.run(&["verify", "evidence.json", "--trust", "policy"]));
     assert!(
-        screen.starts_with("problem       entry 2: the entry does not match the checkpoint"),
+        screen.starts_with("genuine       No: a record differs from the one that was signed")
+            && screen.contains("problem       entry 2: the entry does not match the checkpoint"),
         "{screen}"
     );
     assert!(screen.contains("TAMPERED (exit status 1)"));

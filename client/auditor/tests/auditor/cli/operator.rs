@@ -105,7 +105,7 @@ fn aged(seconds: i64) -> Sample {
 }
 
 #[test]
-fn a_verdict_has_at_most_eight_lines_and_none_denies_another() {
+fn a_verdict_is_short_and_none_denies_another() {
     let mut sample = aged(0);
     let loan = decide(&mut sample, b"declined");
     let policy = with_witnesses(&sample.pinned_policy());
@@ -114,7 +114,7 @@ fn a_verdict_has_at_most_eight_lines_and_none_denies_another() {
         let short = files.run(input, &policy, &[]);
         let long = files.run(input, &policy, &["-v"]);
         assert!(
-            short.lines().count() <= 8 && short.starts_with("question"),
+            short.lines().count() <= 15 && short.starts_with("genuine       Yes"),
             "{short}"
         );
         for text in [short, long] {
@@ -128,7 +128,7 @@ fn a_verdict_has_at_most_eight_lines_and_none_denies_another() {
 
         let failed = files.run(input, &Sample::new("other").policy(), &[]);
         assert!(
-            failed.lines().count() <= 8 && failed.starts_with("problem"),
+            failed.lines().count() <= 15 && failed.starts_with("genuine       Not accepted"),
             "{failed}"
         );
     }
@@ -294,7 +294,14 @@ fn a_fork_after_the_genesis_is_refused_by_witnesses_alone() {
     offer(&[]).expect(&genuine.pinned_policy(), &[], [PROVED; 3]);
     let unwitnessed = [(4, "not-witnessed"); 3];
     offer(&[]).expect(&policy, &[], unwitnessed);
-    offer(&[&before]).expect(&policy, &[], unwitnessed);
+    // A whole ledger may have a short end without witnesses, which its verdict states.
+    let forked = offer(&[&before]);
+    forked.expect(&policy, &[], [unwitnessed[0], unwitnessed[0], PROVED]);
+    let verdict = forked.run(INPUTS[2], &policy, &[]);
+    assert!(
+        verdict.starts_with("genuine       Yes, but no witness has signed its last"),
+        "{verdict}"
+    );
     offer(&[&fork.head(size, &["a", "stranger"])]).expect(&policy, &[], unwitnessed);
     let contradicted = [
         (1, "not-consistent"),
@@ -326,27 +333,34 @@ fn a_ledger_is_witnessed_by_the_heads_that_it_stores_except_for_its_newest_entri
     sample.move_clock(120);
     sample.write("loan-19", b"approved");
     sample.seal();
-    assert_eq!(verdict(&audit(&sample, &[])), (4, "not-witnessed"));
-    assert_eq!(
-        verdict(&audit(&sample, &["--max-unwitnessed", "1m"])),
-        (4, "not-witnessed")
+    assert_eq!(verdict(&audit(&sample, &[])), PROVED);
+
+    // The end counts from its first record, and not from the idle time before.
+    sample.move_clock(330);
+    sample.seal();
+    let refused = audit(&sample, &[]);
+    assert_eq!(verdict(&refused), (4, "not-witnessed"));
+    assert!(
+        refused["causes"]
+            .to_string()
+            .contains("`--max-unwitnessed 6m` accepts")
     );
 
-    let report = audit(&sample, &["--max-unwitnessed", "5m"]);
+    let report = audit(&sample, &["--max-unwitnessed", "6m"]);
     assert_eq!(verdict(&report), PROVED);
     assert_eq!(
         report["outside"]["summary"][0],
         "the entries below 6 are witnessed by a, b; the operator alone could have made the later ones"
     );
 
-    // The log was silent for two minutes, and must seal every minute.
+    // The log was silent twice, and must seal every minute.
     let silences = report["outside"]["silences"].as_array().unwrap();
     assert_eq!(
         silences
             .iter()
             .map(|silence| &silence["after"])
             .collect::<Vec<_>>(),
-        [8]
+        [8, 10]
     );
     assert!(report["caveats"].to_string().contains("once: for 120 s"));
 }

@@ -63,7 +63,7 @@ fn reports_of_this_layout_still_verify() {
         assert_eq!(audit(&stored(name), &[]), (0, vec![]), "{name}");
     }
     let newer = forge("period", |data| data["layout"] = json!(1_000));
-    let codes = ["layout-unknown", "not-complete"].map(str::to_owned);
+    let codes = ["layout-unknown", "not-complete", "not-issued"].map(str::to_owned);
     assert_eq!(audit(&newer, &[]), (3, codes.to_vec()));
 }
 

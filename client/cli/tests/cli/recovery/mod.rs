@@ -204,7 +204,10 @@ fn work_and_lose(cluster: &mut Cluster, services: &Services) -> Micros {
     let import = (0..64).map(|row| format!("{{\"id\": \"lost-{row}\", \"model\": \"m\"}}\n"));
     fs::write(root.join("lost.jsonl"), import.collect::<String>()).unwrap();
     run(root, "record import lost.jsonl --config client.toml");
-    services.save_evidence("witnessed", "late.json", "");
+    run(
+        root,
+        "evidence renew witnessed.json --out late.json --config client.toml",
+    );
     services.ask_console("follow --once");
     let watched = || fs::read(root.join("watcher/checkpoint")).unwrap();
     let before = watched();
@@ -299,7 +302,10 @@ async fn a_lost_site_keeps_its_erasures_revocations_holds_witness_and_evidence()
     );
     for file in ["witnessed", "renewed", "new"] {
         let verdict = run(root, &format!("verify {file}.json --trust auditor.policy"));
-        assert!(verdict.contains("checker watcher"), "{file}: {verdict}");
+        assert!(
+            verdict.contains("checked in full by watcher"),
+            "{file}: {verdict}"
+        );
     }
 
     let stop = services.load();

@@ -15,7 +15,7 @@ const OWN_PSEUDONYM: &str = "whether the pseudonym is this person's";
 /// How much a caveat can change the meaning of an answer. The weightiest sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Weight {
-    /// It is no [`Caveat`], so its weight is unknown.
+    /// It is rare, or it is no [`Caveat`] and its weight is unknown.
     Unusual,
     /// It is particular to this file or question.
     Particular,
@@ -64,6 +64,9 @@ macro_rules! caveats {
 }
 
 caveats! {
+    CheckpointsUnkept: Unusual, "some earlier signatures were pruned in the meantime, or withheld",
+        "the checkpoint of size {} is not available{}: pruned in the meantime, or withheld";
+
     KeysNotShown: Particular, "entries under another tenant key",
         "the file does not show the tenant's keys, so entries made with another key are not covered";
     EntriesWithoutKey: Particular, "entries that name no key, if they used another",
@@ -181,6 +184,8 @@ caveats! {
     UnwitnessedRoutine: Redundant, "",
         "the entries from {} on are not witnessed yet: they only record seals, anchors and reads \
          of the ledger";
+    UnwitnessedTail: Redundant, "",
+        "no witness has signed its last {} yet, from entry {} on: that is the operator's word";
     NoReceipt: Redundant, "",
         "this file has no receipt, so anybody could have changed what the operator stated: names, \
          remarks, and all else that is not proved from the ledger's entries";

@@ -7,6 +7,7 @@ use super::members::{Members, proves_only_changes};
 use super::notes::CheckedNote;
 use super::{Fault, Finding, NoteReport, Outcome};
 use crate::audit::anchoring::{AuditOptions, OutsideProofs, OutsideReport};
+use crate::audit::evidence::end::is_end;
 use crate::audit::evidence::{Claim, Evidence, EvidenceEntry};
 use crate::audit::receipt::Receipt;
 use crate::entry::Entry;
@@ -174,11 +175,13 @@ fn is_relied_on(evidence: &Evidence, note: usize) -> bool {
     !proves_only_changes(evidence, note) || evidence.claims.iter().any(is_claimed)
 }
 
-/// Returns the number of entries up to the last one that the evidence is about.
+/// Returns the number of entries up to the last one that the evidence is about. Its end does not
+/// count, so that an outage of the witnesses does not spoil evidence of what they had seen.
 fn needed_size(evidence: &Evidence) -> TreeSize {
     let is_subject = |source: &&EvidenceEntry| {
         let entry = Entry::parse(source.line.as_bytes());
-        is_about_the_log(evidence) || entry.is_ok_and(|entry| is_about(&entry, evidence))
+        is_about_the_log(evidence)
+            || entry.is_ok_and(|entry| is_about(&entry, evidence) && !is_end(&entry))
     };
 
     let last = evidence.entries.iter().rev().find(is_subject);

@@ -144,8 +144,9 @@ impl Demo<'_> {
         loan: &Loan,
         file: &'static str,
     ) -> anyhow::Result<Proof> {
-        let trail = client.auditlog(&loan.subject().to_string()).await?;
-        self.save_proof(loan, file, "policy", &trail.evidence(&[])?.render())
+        let subject = loan.subject().to_string();
+        let (evidence, _) = Box::pin(client.evidence_of(&subject, false, None)).await?;
+        self.save_proof(loan, file, "policy", &evidence.render())
     }
 
     fn save_proof(

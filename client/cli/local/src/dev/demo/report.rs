@@ -61,6 +61,7 @@ pub(super) async fn render(client: &Client, loan: &Loan, index: String) -> anyho
         bundle.changes.push(String::from_utf8(change.encode())?);
     }
 
+    client.issue_report(&mut bundle, Some(&options)).await?;
     bundle
         .render()
         .map_err(|finding| anyhow!("a proof is invalid: {finding}"))

@@ -108,7 +108,7 @@ fn an_added_party_vouches_for_the_next_export_and_is_named_when_it_is_down() {
     run(0, "verify ledger");
     drop(partner);
     run(0, "evidence loan-2 --out file.json");
-    verify(0);
+    assert!(verify(0).contains("An extract"));
 
     assert!(add("loan-3").contains("witness `partner` did not cosign"));
     assert!(export("loan-3").contains("the witness `partner` did not answer"));

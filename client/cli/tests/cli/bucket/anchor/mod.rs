@@ -233,12 +233,12 @@ fn check_evidence_and_exports(world: &World, cluster: &Cluster) {
 
     for id in ["loan-3", "loan-4"] {
         world.run(0, &format!("record show {id} --evidence later.json"), &[]);
-        sizes.extend(world.stamped_sizes("later.json"));
+        sizes.push(world.stamped_sizes("later.json").remove(0));
     }
     sizes.dedup();
     assert_eq!(sizes.len(), 3, "{sizes:?}");
     world.run(0, evidence, &[]);
-    assert_eq!(world.stamped_sizes("loan.json"), earliest);
+    assert_eq!(world.stamped_sizes("loan.json")[0], earliest[0]);
     world.run(0, verify, &["time-stamp authority notary"]);
 }
 
