@@ -111,8 +111,8 @@ impl Client {
             Ok(seq) => Ok(Some(self.receipt(seq).await?.seq())),
             Err(error) => {
                 let warning = format!(
-                    "the file is only an extract, which does not show how `{subject}` ended, \
-                     because the ledger did not record its end: {error}"
+                    "the file does not prove how `{subject}` stands now, because the ledger did not \
+                     record its end: {error}"
                 );
                 if let Some(show) = anchors.and_then(|anchors| anchors.on_warning) {
                     show(&warning);

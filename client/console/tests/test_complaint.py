@@ -267,7 +267,7 @@ class Complaint(BrowserTest):
         download.value.save_as(report)
         verdict = run(CANDOR, "verify", str(report), "--trust", str(CLUSTER / "witnessed.policy"))
         self.assertRegex(verdict, r"outcome +PROVED")
-        self.assertRegex(verdict, r"Governed\?\W+No")
+        self.assertRegex(verdict, r"rules kept +No")
         page.goto(report.as_uri())
         self.assert_transcript(page, ANN, results)
 

@@ -135,9 +135,8 @@ class Dates(unittest.TestCase):
         last_day = datetime.datetime.now(datetime.UTC) - datetime.timedelta(90)
         for file in ("period.html", "renewed.html", "case.json", "export", "ledger"):
             with self.subTest(file):
-                self.assertIn(
-                    "each within 5 min of its date", self.candor(f"verify {file} {TRUST}")
-                )
+                words = " ".join(self.candor(f"verify {file} {TRUST}").split())
+                self.assertIn("each within 5 min of being recorded", words)
         verdict = json.loads(self.candor(f"verify case.json {TRUST} --output json"))
         seen = datetime.datetime.fromisoformat(verdict["outside"]["records_seen"]["by"])
         self.assertLess(abs(seen - last_day), datetime.timedelta(hours=1))

@@ -794,7 +794,7 @@ class Strays(WithModel):
 
         self.assertEqual(self.reported(), {chats[0], chats[1]})
         verdict = ledger.attempt("verify", "period.html").stdout
-        self.assertIn("Governed? No", verdict)
+        self.assertRegex(verdict, "rules kept +No")
         self.assertNotIn("outside the report's scope", verdict)
         verdicts = [ledger.api(f"cases/{chat}").json()["judgement"] for chat in chats]
         self.assertEqual([verdict["governed"] for verdict in verdicts], ["no", "no", "yes"])

@@ -41,10 +41,14 @@ fn reason(selection: &Selection<'_>, rating: Rating) -> Option<String> {
     let mut cases = selection.cases.iter();
     if let Some(case) = cases.find(|case| case.governed() == Some(rating)) {
         let reason = escaped(reason_in(case, rating)?);
-        return Some(match selection.figures.all_cases {
-            1 => reason.to_string(),
-            _ => format!("in {}, {reason}", quoted(case.id)),
-        });
+        let id = quoted(case.id);
+        return Some(
+            match (selection.figures.all_cases, selection.count(rating)) {
+                (1, _) => reason.to_string(),
+                (_, count @ 2..) => format!("in {count} cases, such as {id}: {reason}"),
+                _ => format!("in {id}, {reason}"),
+            },
+        );
     }
 
     let unapproved = page::cache::count_unapproved(selection.bundle);

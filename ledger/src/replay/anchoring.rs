@@ -113,14 +113,20 @@ impl UnwitnessedTail {
         self.to.0.saturating_sub(self.from.0).div_ceil(1_000)
     }
 
+    fn span(self) -> String {
+        if self.millis() < 1_000 {
+            return "less than a second".to_owned();
+        }
+        clock::interval(self.from, self.to)
+    }
+
     fn caveat(self) -> String {
-        Caveat::UnwitnessedTail.with(&[&clock::interval(self.from, self.to), &self.first])
+        Caveat::UnwitnessedTail.with(&[&self.first, &self.span()])
     }
 
     fn advice(self) -> String {
-        let span = clock::interval(self.from, self.to);
         let minutes = self.millis().div_ceil(60_000).max(1);
-        format!("its last {span} is not witnessed, which `--max-unwitnessed {minutes}m` accepts")
+        format!("no witness has signed its end, which `--max-unwitnessed {minutes}m` accepts")
     }
 }
 

@@ -15,6 +15,7 @@ pub(super) fn verify(args: &VerifyArgs, policy: &Policy) -> Result<Verdict, Read
 
     use crate::backup::location::Location;
     use crate::backup::verify::{findings_of, verify_with};
+    use crate::report::count;
     use crate::{ledger, saved_heads};
 
     let since = saved_heads::options(&args.since)?.since;
@@ -37,9 +38,14 @@ pub(super) fn verify(args: &VerifyArgs, policy: &Policy) -> Result<Verdict, Read
     let mut verdict = Verdict::new("the backup holds a signed ledger that follows the rules");
     match runtime.block_on(verify) {
         Ok((verified, (report, outside))) => {
+            let missing = match verified.backup.missing_outputs {
+                0 => String::new(),
+                missing => format!("; it lacks {missing} that no node had"),
+            };
             verdict.claim = format!(
-                "the backup is whole; entries: {}; outputs: {}; outputs that no node had: {}",
-                verified.backup.entries, verified.outputs, verified.backup.missing_outputs
+                "the backup has {} entries and {}, all unchanged{missing}",
+                verified.backup.entries,
+                count(verified.outputs, "stored text")
             );
             verdict.age = Some(Age::new(verified.backup.sealed, &[], &outside));
             verdict.origin = report.origin;

@@ -333,11 +333,14 @@ impl FeedCheck<'_> {
 
         let unproved = self.unproved_lines;
         if unproved > 0 && verdict.note.is_some() {
-            let lines = count(unproved, "line");
-            verdict.claim = format!(
-                "all but its last {lines}, which no signature follows yet: {}",
-                verdict.claim
+            let rest = format!(
+                "no signature covers the {} after them",
+                count(unproved, "line")
             );
+            verdict.claim = format!("{}; {rest}", verdict.claim);
+            verdict.headline = Some(format!("{disclosed} entries are in the ledger; {rest}"));
+        } else {
+            verdict.headline = Some(format!("{disclosed} entries are in the ledger"));
         }
 
         verdict.caveats.push(Caveat::FeedOnly.into());

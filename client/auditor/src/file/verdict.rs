@@ -19,6 +19,8 @@ pub(super) const REPORT: &str = "candor.audit.file.v1";
 pub(super) struct Verdict {
     /// The claim in words, with untrusted text escaped.
     pub(super) claim: String,
+    /// A short form of a long claim.
+    pub(super) headline: Option<String>,
     pub(super) outside: Option<OutsideReport>,
     pub(super) note: Option<NoteReport>,
     /// The age, unless it is that of `note`.
@@ -84,6 +86,9 @@ impl Verdict {
         let basis = Basis::new(outcome, (&self.findings, &self.caveats), notes, &outside);
         let answer = format!("Yes: {}", self.claim);
         let mut summary = Summary::new(kind.question(), answer, age, basis);
+        if let Some(headline) = self.headline.take() {
+            summary.details = vec![std::mem::replace(&mut summary.headline, headline)];
+        }
         match (kind, outcome) {
             (Kind::Misbehaviour, Outcome::Tampered) => summary.no_answer = "No: it misbehaved",
             (Kind::Backup, _) => {

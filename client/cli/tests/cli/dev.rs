@@ -250,7 +250,7 @@ fn check_watcher_cosigns_after_a_kill(serving: &mut Child, folder: &Path) {
     );
     let text = output_text(&verified);
     assert!(verified.status.success(), "{text}");
-    assert!(text.contains("replayed by the checker watcher"), "{text}");
+    assert!(text.contains("checked in full by watcher"), "{text}");
 }
 
 /// Runs the cache commands against the serving cluster.

@@ -201,7 +201,14 @@ fn altered_files_fail(dir: &Path) {
 
     let unsealed = r#"{ cat feed; grep declined feed | sed "s/\"seq\":[0-9]*/\"seq\":$(grep -c '"seq"' feed)/"; } > copy"#;
     assert!(shell(dir, unsealed).status.success());
-    expect(dir, "copy", 3, "the lines before them are proved");
+    expect(dir, "copy", 0, "no signature covers the 1 line after them");
+    expect(dir, "copy --require complete", 4, "not-complete");
+    assert!(
+        shell(dir, "{ cat feed; head -c 40 feed; } > copy")
+            .status
+            .success()
+    );
+    expect(dir, "copy", 0, "no signature covers the 1 line after them");
     shell(
         dir,
         "cp -r backup damaged; cd backup; for f in entries/*; do LC_ALL=C sed s/declined/approved/ $f > ../damaged/$f; done",

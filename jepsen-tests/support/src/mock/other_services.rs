@@ -1,17 +1,18 @@
 //! The services that a client asks on the side. The mock cluster has no register, no gateways and
 //! no anchor.
 
-use candor_ledger::ids::RequestId;
+use candor_ledger::entry::Subject;
 use candor_ledger::internal::issued;
 use candor_ledger::rules::RULES_V1;
+use candor_proto::audit_v1::Acknowledgement;
 use candor_proto::record_v1 as wire;
 use candor_proto::record_v1::gateway_service_server::GatewayService;
 use candor_proto::record_v1::issue_service_server::IssueService;
 use candor_proto::record_v1::tenant_service_server::TenantService;
 use tonic::{Request as Rpc, Response, Status};
 
+use super::lock;
 use super::service::Node;
-use super::{TENANT, lock};
 
 /// Implements a service whose calls each have one response.
 macro_rules! constant_service {
@@ -50,14 +51,13 @@ impl IssueService for Node {
     ) -> Result<Response<wire::RecordReportResponse>, Status> {
         let rpc = rpc.into_inner();
         let operation = issued::operation((*rpc.digest).try_into().unwrap());
+        let subject = Subject::Decision("candor.reports".to_owned());
+        let wait = (Acknowledgement::Sealed, 0);
+
         let mut cluster = lock(&self.cluster);
-        let seq = cluster.size();
-        cluster.ask(
-            TENANT,
-            RequestId::parse(&rpc.request_id).unwrap(),
-            operation,
-        );
-        cluster.seal();
+        let (answered, ..) =
+            cluster.change("record_report", &rpc.request_id, &subject, operation, wait)?;
+        let seq = answered.seq.0;
         Ok(Response::new(wire::RecordReportResponse { seq }))
     }
 

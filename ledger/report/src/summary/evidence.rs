@@ -142,7 +142,8 @@ fn tell_result(results: &[ShownResult], is_extract: bool) -> Option<Told> {
 
 fn describe_whole(entries: &[&Entry], ending: Option<&Ending>) -> Option<String> {
     match (entries, ending) {
-        ([only], _) => headline(only),
+        ([only], None) => headline(only),
+        ([only], Some(ending)) if ending.reversals.is_empty() => headline(only),
         (_, Some(ending)) => Some(escaped(&ending.text).to_string()),
         ([.., last], None) => Some(format!("last, {}", headline(last)?)),
         ([], None) => None,

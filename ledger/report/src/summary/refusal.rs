@@ -40,7 +40,7 @@ fn reason(code: &str) -> Option<&'static str> {
             "the keys that you trust did not sign it"
         }
         "not-witnessed" => "the witnesses that you require have not signed all of it",
-        "not-issued" => "without a receipt, anybody could have changed its names and texts",
+        "not-issued" => "without a valid receipt, anybody could have changed its names and texts",
         "too-old" => "it is older than you allow",
         "other-origin" | "other-tenant" | "other-subject" | "other-name" | "other-request" => {
             "it is about something else than you asked for"

@@ -101,6 +101,8 @@ pub struct Summary {
     pub causes: Vec<String>,
     /// Warnings that are not among the caveats of the detailed report.
     pub warnings: Vec<String>,
+    /// The warning that records were made long after their events.
+    late: Option<String>,
     contents: ShownContents,
     /// The caveats that have no short form.
     notes: Vec<String>,
@@ -187,6 +189,9 @@ impl Summary {
             age,
             causes: causes(basis.findings),
             warnings: warnings(&basis),
+            late: basis.lateness.describe(0).map(|delay| {
+                format!("Recorded as late as {delay} after the event, as in an import")
+            }),
             notes: notes.into_iter().map(|(_, note)| note).collect(),
             limits,
         }
@@ -227,6 +232,7 @@ impl Summary {
                 other.vouched
             ));
         }
+        self.late = self.late.take().or(other.late);
         self.endings.extend(other.endings);
         for warning in other.warnings {
             if !self.warnings.contains(&warning) {
@@ -261,6 +267,7 @@ impl Summary {
             further.insert(0, headline);
         }
 
+        further.extend(self.late.clone());
         // With one ending, the answer has it already.
         if self.endings.len() > 1 {
             further.extend(self.ending.as_deref().map(brief));
@@ -408,7 +415,8 @@ impl Summary {
     /// Returns the warnings, including that about the question.
     pub fn all_warnings(&self) -> Vec<String> {
         let leading = self.leading_line().map(|(_, warning)| warning);
-        leading.into_iter().chain(self.other_warnings()).collect()
+        let warnings = leading.into_iter().chain(self.late.clone());
+        warnings.chain(self.other_warnings()).collect()
     }
 
     fn other_warnings(&self) -> Vec<String> {
@@ -437,11 +445,16 @@ fn genuine(basis: &Basis<'_>) -> String {
         return refusal::describe(basis.outcome, basis.findings);
     }
 
-    let is_tail = |caveat: &&String| Caveat::of(caveat) == Some(Caveat::UnwitnessedTail);
-    match basis.caveats.iter().find(is_tail) {
+    match unwitnessed_tail(basis) {
         Some(tail) => format!("Yes, but {tail}"),
         None => GENUINE.to_owned(),
     }
+}
+
+/// Returns the caveat on a ledger's short end that passes without witnesses.
+fn unwitnessed_tail<'a>(basis: &Basis<'a>) -> Option<&'a String> {
+    let mut caveats = basis.caveats.iter();
+    caveats.find(|caveat| Caveat::of(caveat) == Some(Caveat::UnwitnessedTail))
 }
 
 /// Returns the weight and the short form of a caveat, or `None` if a summary needs neither. An
@@ -490,13 +503,8 @@ fn causes(findings: &[Finding]) -> Vec<String> {
 
 fn warnings(basis: &Basis<'_>) -> Vec<String> {
     let mut warnings = basis.outside.clock_warnings.clone();
-    if let Some(delay) = basis.lateness.describe(0) {
-        let warning =
-            format!("records were made up to {delay} after their events, as in an import");
-        warnings.insert(0, warning);
-    }
-
-    let is_witnessed = basis.outside.witnessed >= Some(basis.outside.needed);
+    let is_witnessed =
+        basis.outside.witnessed >= Some(basis.outside.needed) || unwitnessed_tail(basis).is_some();
     if !is_witnessed && basis.notes.iter().any(|note| note.one_machine) {
         warnings.push("under your policy, one compromised machine could have made this".to_owned());
     }

@@ -299,7 +299,7 @@ fn a_fork_after_the_genesis_is_refused_by_witnesses_alone() {
     forked.expect(&policy, &[], [unwitnessed[0], unwitnessed[0], PROVED]);
     let verdict = forked.run(INPUTS[2], &policy, &[]);
     assert!(
-        verdict.starts_with("genuine       Yes, but no witness has signed its last"),
+        verdict.starts_with("genuine       Yes, but no witness has signed its end"),
         "{verdict}"
     );
     offer(&[&fork.head(size, &["a", "stranger"])]).expect(&policy, &[], unwitnessed);
@@ -362,7 +362,7 @@ fn a_ledger_is_witnessed_by_the_heads_that_it_stores_except_for_its_newest_entri
             .collect::<Vec<_>>(),
         [8, 10]
     );
-    assert!(report["caveats"].to_string().contains("once: for 120 s"));
+    assert!(report["caveats"].to_string().contains("for 330 s"));
 }
 
 #[test]

@@ -185,7 +185,7 @@ caveats! {
         "the entries from {} on are not witnessed yet: they only record seals, anchors and reads \
          of the ledger";
     UnwitnessedTail: Redundant, "",
-        "no witness has signed its last {} yet, from entry {} on: that is the operator's word";
+        "no witness has signed its end yet, which starts at entry {} and spans {}";
     NoReceipt: Redundant, "",
         "this file has no receipt, so anybody could have changed what the operator stated: names, \
          remarks, and all else that is not proved from the ledger's entries";

@@ -224,8 +224,12 @@ fn check_evidence_and_exports(world: &World, cluster: &Cluster) {
     assert!(entries.iter().all(|entry| entry.op() != Op::RecordRead));
 
     // Later stamps do not replace the earliest one that covers a decision.
-    let earliest = world.stamped_sizes("loan.json");
-    let mut sizes = earliest.clone();
+    let first_stamp = |file| {
+        let sizes = world.stamped_sizes(file).into_iter();
+        sizes.map(|size| size.parse::<u64>().unwrap()).min()
+    };
+    let earliest = first_stamp("loan.json");
+    let mut sizes = vec![earliest];
     for id in ["loan-3", "loan-4"] {
         world.decide(id, "approve");
         world.anchor(&["time-stamped"]);
@@ -233,12 +237,12 @@ fn check_evidence_and_exports(world: &World, cluster: &Cluster) {
 
     for id in ["loan-3", "loan-4"] {
         world.run(0, &format!("record show {id} --evidence later.json"), &[]);
-        sizes.push(world.stamped_sizes("later.json").remove(0));
+        sizes.push(first_stamp("later.json"));
     }
     sizes.dedup();
     assert_eq!(sizes.len(), 3, "{sizes:?}");
     world.run(0, evidence, &[]);
-    assert_eq!(world.stamped_sizes("loan.json")[0], earliest[0]);
+    assert_eq!(first_stamp("loan.json"), earliest);
     world.run(0, verify, &["time-stamp authority notary"]);
 }
 
