@@ -289,9 +289,8 @@ pub(crate) fn flip(file: &Path, position: usize) {
     std::fs::write(file, bytes).unwrap();
 }
 
-/// Like [`MockCluster::apply`], under the rules that are in force.
 fn apply(cluster: &mut MockCluster, items: &[Item], closes: bool) -> Vec<Outcome> {
-    apply_with(cluster, items, closes, &BTreeMap::new())
+    cluster.apply(items, closes).outcomes
 }
 
 fn apply_with(

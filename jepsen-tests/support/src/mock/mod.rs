@@ -218,12 +218,13 @@ impl MockCluster {
         self.now.0 += u64::try_from(by.as_micros()).unwrap();
     }
 
-    /// Applies items using the real rules.
+    /// Applies items using the real rules, in the version that is in force.
     pub fn apply(&mut self, items: &[Item], closes: bool) -> Ruling {
+        let log = candor_ledger::rules::log(&self.state).unwrap();
         let stamp = Stamp {
             time: self.now,
             seed: sha3_256(&self.size().to_be_bytes()),
-            rules: RULES_V1,
+            rules: log.map_or(RULES_V1, |log| log.rules),
         };
         let decision = decide(&self.state, &stamp, items, closes).unwrap();
 
