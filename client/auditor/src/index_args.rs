@@ -77,8 +77,8 @@ pub(crate) struct IndexArgs {
     #[arg(long, value_name = "DIR|URL")]
     pub(crate) replay: Option<PathBuf>,
 
-    /// For a ledger or --replay, with a `checker` in your policy: take the operator's word for expiries that no
-    /// checker saw, if they took effect before this entry.
+    /// For a ledger or --replay, with a `checker` in your policy: take the operator's word for
+    /// expiries that no checker saw, if they took effect before this entry.
     #[arg(long, value_name = "SEQ")]
     pub(crate) accept_expiries_before: Option<u64>,
 

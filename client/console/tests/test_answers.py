@@ -100,7 +100,7 @@ class Answers(OneMachine):
         self.assertRegex(text(page), notice)
         for scope in ["--case=hit", "--person=hit-id", "--since=2020-01-01"]:
             verdict, front = self.report(scope)
-            self.assertIn("1 answer in this report was revoked", verdict)
+            self.assertRegex(verdict, "answer +An answer in it was revoked")
             self.assertRegex(front, notice)
         self.assertIn("An answer given in 5 cases", front)
 

@@ -159,7 +159,8 @@ class Dates(unittest.TestCase):
         self.add_authority()
         self.report()
         for file in ("period.html", "ledger"):
-            self.assertIn("up to 200 days after its date", self.candor(f"verify {file} {TRUST}"))
+            words = " ".join(self.candor(f"verify {file} {TRUST}").split())
+            self.assertIn("up to 200 days after it was recorded", words)
 
     def test_exports_spare_an_authority_that_asks_for_a_pause_or_is_set_to_its_timer(self):
         def export_thrice(name):

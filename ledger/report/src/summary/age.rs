@@ -88,7 +88,7 @@ impl Age {
             "the file",
             problem,
         );
-        (self.dated.or(self.confirmed_at()) <= Some(until)).then_some(finding)
+        (self.as_of() <= Some(until)).then_some(finding)
     }
 
     /// States the age, and whose word it is.

@@ -140,7 +140,8 @@ fn tell_result(results: &[ShownResult], is_extract: bool) -> Option<Told> {
     })
 }
 
-fn describe_whole(entries: &[&Entry], ending: Option<&Ending>) -> Option<String> {
+/// Says how a subject stands after these entries, of which none is a read.
+pub(super) fn describe_whole(entries: &[&Entry], ending: Option<&Ending>) -> Option<String> {
     match (entries, ending) {
         ([only], None) => headline(only),
         ([only], Some(ending)) if ending.reversals.is_empty() => headline(only),

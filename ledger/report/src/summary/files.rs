@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{By, Coverage, IndexReport, Name};
@@ -11,6 +11,7 @@ use candor_ledger::verify::{Outcome, Report, Verdict};
 use candor_records::judge::timeline::seconds;
 
 use super::age::Age;
+use super::evidence::describe_whole;
 use super::layout::{RESULT_CHARS_MAX, cut, join_first};
 use super::question::StatedQuestion;
 use super::verdict::{Basis, Summary};
@@ -224,12 +225,14 @@ fn report_headline(verified: &Verification) -> String {
 
     let endings = &verified.endings;
     let changed = endings.iter().filter(|ending| !ending.reversals.is_empty());
-    let happened = match (endings.as_slice(), changed.count()) {
-        ([only], _) if verified.case_count == 1 => {
-            cut(&escaped(&only.text).to_string(), RESULT_CHARS_MAX)
-        }
-        (_, 0) => count,
-        (_, changed) => format!("{count}, {changed} of them overridden or retracted"),
+    let happened = match (describe_only_case(verified), changed.count()) {
+        (Some(only), _) => cut(&only, RESULT_CHARS_MAX),
+        (None, 0) => count,
+        (None, changed) => format!("{count}, {changed} of them overridden or retracted"),
+    };
+    let revoked = match verified.revocations {
+        Some(_) => "An answer in it was revoked. ",
+        None => "",
     };
     let unfinished = if verified.ends_early {
         "; its period had not ended"
@@ -237,7 +240,24 @@ fn report_headline(verified: &Verification) -> String {
         ""
     };
     let as_of = seconds(verified.as_of.unwrap_or_default());
-    format!("As of {as_of}: {happened}{unfinished}")
+    format!("{revoked}As of {as_of}: {happened}{unfinished}")
+}
+
+/// Says what happened in a report's case, if it has one, and all of that.
+fn describe_only_case(verified: &Verification) -> Option<String> {
+    let [only] = verified.cases.as_slice() else {
+        return None;
+    };
+    if verified.case_count != 1 || verified.partial_cases > 0 {
+        return None;
+    }
+
+    if let Some(ending) = verified.endings.first() {
+        return Some(escaped(&ending.text).to_string());
+    }
+    let mut records: Vec<_> = only.entries.iter().collect();
+    records.retain(|entry| matches!(entry.body, Body::RecordAdd(_)));
+    describe_whole(&records, None)
 }
 
 /// Says who issued the report, and how many cases it has.
