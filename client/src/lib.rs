@@ -84,6 +84,7 @@ mod client;
 mod coalesce;
 mod config;
 mod dial;
+mod end;
 mod environment;
 mod erase;
 mod error;

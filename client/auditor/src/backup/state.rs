@@ -71,10 +71,6 @@ impl AuditState {
     }
 
     #[cfg(not(feature = "watch"))]
-    #[expect(
-        clippy::unnecessary_wraps,
-        reason = "the same signature in every build"
-    )]
     pub fn new(_: u64, _: Option<&Path>) -> anyhow::Result<Self> {
         Ok(Self::in_memory())
     }
@@ -86,11 +82,7 @@ impl AuditState {
 
     #[cfg_attr(
         not(feature = "watch"),
-        expect(
-            unused,
-            clippy::unnecessary_wraps,
-            reason = "only a store on disk checks"
-        )
+        expect(unused, reason = "only a store on disk checks")
     )]
     pub fn check_rules(&mut self, entry: &Entry, line: &[u8]) -> Result<(), EvolveError> {
         match &mut self.store {
@@ -102,11 +94,7 @@ impl AuditState {
 
     #[cfg_attr(
         not(feature = "watch"),
-        expect(
-            unused,
-            clippy::unnecessary_wraps,
-            reason = "only a store on disk checks"
-        )
+        expect(unused, reason = "only a store on disk checks")
     )]
     pub fn check_stub(&mut self, stub: &Stub) -> Result<(), EvolveError> {
         match &mut self.store {

@@ -2,12 +2,12 @@
 //!
 //! Each function calls `progress` with the number of entries audited so far, and their total.
 
-#[cfg(feature = "server")]
-use candor_audit::backup::scratch;
 use candor_audit::backup::{
     audit, branch_list, checkpoints, damage, directory, encoding, expiry, generations, key_files,
-    location, manifest, published, salvage, state, tail, verify as verification,
+    location, manifest, published, tail, verify as verification,
 };
+#[cfg(feature = "server")]
+use candor_audit::backup::{salvage, scratch, state};
 use candor_macros::compiled_once;
 use candor_storage::Storage;
 
