@@ -15,7 +15,7 @@ use crate::end::{is_revocation_file, is_whole};
 use crate::entries::own_entries;
 use crate::page::TimelinePage;
 use crate::subject::{self, Match};
-use crate::summary::{Age, Shown, StatedQuestion, Summary, of_evidence};
+use crate::summary::{Age, EvidenceView, StatedQuestion, Summary, of_evidence};
 
 /// The result of verifying evidence.
 #[derive(Clone, Debug)]
@@ -145,14 +145,14 @@ impl VerifiedEvidence {
 
     /// Summarises the verdict. `kind` names the file, such as "this receipt".
     pub fn summary(&self, kind: &str, evidence: &Evidence, stated: &StatedQuestion) -> Summary {
-        let shown = Shown {
+        let view = EvidenceView {
             kind,
             evidence,
             is_extract: self.is_extract,
             results: &self.contents.results,
         };
         let basis = (&self.report, &self.outside);
-        let mut summary = of_evidence(shown, basis, self.age.clone(), stated);
+        let mut summary = of_evidence(view, basis, self.age.clone(), stated);
         if self.has_unwitnessed_end && self.report.outcome == Outcome::Proved {
             summary
                 .warnings

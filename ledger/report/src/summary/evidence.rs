@@ -24,7 +24,7 @@ const EXTRACT: &str = "An extract, which does not show how it ended";
 
 /// What a file of evidence shows.
 #[derive(Clone, Copy)]
-pub(crate) struct Shown<'a> {
+pub(crate) struct EvidenceView<'a> {
     /// Names the file, such as "this receipt".
     pub(crate) kind: &'a str,
     pub(crate) evidence: &'a Evidence,
@@ -35,20 +35,20 @@ pub(crate) struct Shown<'a> {
 
 /// Summarises the verdict on evidence.
 pub(crate) fn of_evidence(
-    shown: Shown<'_>,
+    view: EvidenceView<'_>,
     (report, outside): (&Report, &OutsideReport),
     age: Age,
     stated: &StatedQuestion,
 ) -> Summary {
-    let own = own_entries(shown.evidence);
+    let own = own_entries(view.evidence);
     let entries: Vec<_> = own.iter().collect();
     let mut described = entries.clone();
     described.retain(|entry| !matches!(entry.body, Body::RecordRead(_)) && !is_end(entry));
 
     // The log has no ending that a part of it could misstate.
-    let is_about_log = Subject::parse(&shown.evidence.subject) == Ok(Subject::Ledger);
-    let is_extract = shown.is_extract && !is_about_log;
-    let kind = shown.kind;
+    let is_about_log = Subject::parse(&view.evidence.subject) == Ok(Subject::Ledger);
+    let is_extract = view.is_extract && !is_about_log;
+    let kind = view.kind;
     let about = stated.describe(&quoted(&report.subject), &report.tenant);
     let question = if is_extract {
         format!("Is the extract of {about} that {kind} shows in the ledger, unchanged?")
@@ -57,27 +57,29 @@ pub(crate) fn of_evidence(
     };
 
     let ending = Ending::new(&entries, None);
-    let told = match tell_result(shown.results, is_extract) {
-        Some(told) => told,
-        None if is_extract => Told {
+    let description = match describe_result(view.results, is_extract) {
+        Some(description) => description,
+        None if is_extract => Description {
             happened: describe_extract(&described, ending.as_ref()),
             details: describe_entries(&described, report),
         },
-        None => Told {
+        None => Description {
             happened: describe_whole(&described, ending.as_ref()),
             details: describe_entries(&described, report),
         },
     };
-    let happened = told.happened.map(|text| cut(&text, RESULT_CHARS_MAX));
+    let happened = description
+        .happened
+        .map(|text| cut(&text, RESULT_CHARS_MAX));
     let mut clauses = Vec::from_iter(happened.clone());
-    clauses.push(told.details.clone());
+    clauses.push(description.details.clone());
     let lead = if is_extract { EXTRACT } else { "Yes" };
     let answer = format!("{lead}: {}", clauses.join("; "));
 
     let basis = Basis::from_report(report, outside).with_lateness(Lateness::of(&own));
     let mut summary = Summary::new(question, answer, age, basis);
     summary.is_extract = is_extract;
-    summary.details = vec![told.details.clone()];
+    summary.details = vec![description.details.clone()];
     summary.headline = match (happened, entries.last()) {
         (Some(happened), _) if is_extract => format!("{EXTRACT}: {happened}"),
         (None, _) if is_extract => EXTRACT.to_owned(),
@@ -107,13 +109,13 @@ pub(crate) fn of_evidence(
 }
 
 /// What happened, if a few words can say it, and what else the file shows.
-struct Told {
+struct Description {
     happened: Option<String>,
     details: String,
 }
 
-/// Tells of the newest result whose output is proved, or else of the newest.
-fn tell_result(results: &[ShownResult], is_extract: bool) -> Option<Told> {
+/// Describes the newest result whose output is proved, or else the newest.
+fn describe_result(results: &[ShownResult], is_extract: bool) -> Option<Description> {
     let proved = results.iter().rfind(|result| result.missing.is_none());
     let result = proved.or(results.last())?;
     let which = match results.len() {
@@ -125,15 +127,15 @@ fn tell_result(results: &[ShownResult], is_extract: bool) -> Option<Told> {
     let ending = result.ending().map(|ending| escaped(&ending).to_string());
     Some(match (ending, is_extract) {
         // That it was still served when the extract stops says nothing.
-        (None, true) => Told {
+        (None, true) => Description {
             happened: None,
             details: origin,
         },
-        (Some(ending), true) => Told {
+        (Some(ending), true) => Description {
             happened: None,
             details: format!("{origin}; {ending}"),
         },
-        (ending, false) => Told {
+        (ending, false) => Description {
             happened: Some(ending.unwrap_or_else(|| format!("cached until {}", result.expires))),
             details: origin,
         },

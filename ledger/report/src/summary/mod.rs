@@ -17,7 +17,7 @@ mod verdict;
 mod vouching;
 
 pub use age::{Age, FUTURE_TOLERANCE_MS};
-pub(crate) use evidence::{Shown, of_evidence};
+pub(crate) use evidence::{EvidenceView, of_evidence};
 pub use files::{of_index, of_report};
 pub use question::StatedQuestion;
 pub use verdict::{Basis, LINE_CHARS_MAX, Summary};
