@@ -14,6 +14,7 @@
 //! | `calls` | lost and duplicated requests |
 //! | `cluster` | the client host: initialization, workload, observers and settling |
 //! | `agreement`, `raft` | continuous invariant checks of the ledger and of Raft |
+//! | `regions` | distant nodes, and the progress that they must make |
 //! | `run` | one seed from start to verdict |
 //! | `determinism`, `sweep`, `shrink` | one seed twice; many seeds; minimizing a failure |
 #![forbid(unsafe_code)]
@@ -29,6 +30,7 @@ mod host;
 mod machine;
 mod nemesis;
 mod raft;
+mod regions;
 mod run;
 mod shrink;
 mod streams;

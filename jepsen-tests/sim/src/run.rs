@@ -36,6 +36,7 @@ use crate::host::{Host, address, name};
 use crate::machine::{Machine, ORIGIN};
 use crate::nemesis::{FaultCounts, Nemesis, RESERVE};
 use crate::raft::RaftChecker;
+use crate::regions;
 use crate::streams::stream;
 use crate::swarm::{Kind, Overrides, Swarm};
 
@@ -151,6 +152,8 @@ fn simulate(
         machines.insert(node, world.machine(&mut sim, node)?);
     }
 
+    regions::spread(&sim, swarm);
+
     let client_host = ClientHost {
         swarm: swarm.clone(),
         clock: clock.clone(),
@@ -188,7 +191,7 @@ fn simulate(
     });
     let run = store_run(swarm, &progress, &nemesis, &recording, &folder)?;
     let (covered, violations) = match result {
-        Ok(()) => run_checkers(&run),
+        Ok(()) => run_checkers(swarm, &run),
         Err(error) => (Coverage::default(), vec![format!("{error:#}")]),
     };
 
@@ -235,15 +238,15 @@ fn network(swarm: &Swarm) -> Sim<'static> {
 }
 
 /// Runs the checkers. Returns the coverage and the findings of those that did not pass.
-fn run_checkers(run: &Run) -> (Coverage, Vec<String>) {
+fn run_checkers(swarm: &Swarm, run: &Run) -> (Coverage, Vec<String>) {
     let check_results = check::check_all(run);
     let failed = check_results
         .iter()
         .filter(|check_result| check_result.verdict != Verdict::True);
-    (
-        Coverage::of(run, &check_results),
-        failed.map(format_result).collect(),
-    )
+    let findings = failed
+        .map(format_result)
+        .chain(regions::find_stall(swarm, run));
+    (Coverage::of(run, &check_results), findings.collect())
 }
 
 /// The invariants that are checked continuously.
@@ -476,8 +479,13 @@ fn config(swarm: &Swarm, node: u64) -> anyhow::Result<Config> {
         purge_bytes,
         ..
     } = swarm;
-    let min = heartbeat_ms * 5;
-    let max = heartbeat_ms * 10;
+    let timers = if swarm.round_trip.is_some() {
+        String::new()
+    } else {
+        let min = heartbeat_ms * 5;
+        let max = heartbeat_ms * 10;
+        format!("heartbeat_ms = {heartbeat_ms}\nelection_min_ms = {min}\nelection_max_ms = {max}\n")
+    };
 
     // No entry file of a run is ever complete, so only values move.
     let archive = swarm.values_after_s.map_or(String::new(), |after_s| {
@@ -492,8 +500,7 @@ fn config(swarm: &Swarm, node: u64) -> anyhow::Result<Config> {
          [listen]\nclient = \"{client}\"\npeer = \"{peer}\"\nhttp = \"{http}\"\n\
          [keys]\ntokens = \"simulated\"\n\
          [sealing]\ninterval_ms = {seal_every_ms}\nmax_silence_ms = 5000\n\
-         [raft]\nheartbeat_ms = {heartbeat_ms}\nelection_min_ms = {min}\nelection_max_ms = {max}\n\
-         purge_bytes = {purge_bytes}\n\
+         [raft]\n{timers}purge_bytes = {purge_bytes}\n\
          [verifier]\npause_s = 2\n\
          [access]\ntrail = false\n\
          [limits]\ndisk_reserve_bytes = {RESERVE}\n\
@@ -566,8 +573,12 @@ fn plan(swarm: &Swarm, members: &BTreeSet<u64>) -> check::Plan {
         states_max: swarm.states,
         actors: vec![ACTOR.to_owned()],
         demands: Requirements {
-            // A cluster that is rarely available completes few operations.
-            ok: 200 / (1 + swarm.pace),
+            // A cluster that is rarely available, or far apart, completes few operations.
+            ok: if swarm.round_trip.is_some() {
+                50
+            } else {
+                200 / (1 + swarm.pace)
+            },
             ok_of: BTreeMap::from(kinds),
             ok_during: BTreeMap::new(),
         },

@@ -55,6 +55,8 @@ pub(crate) enum Kind {
     Member,
     /// Packets from one host to another are dropped, in that direction only.
     OneWay,
+    /// Links fail for most of a run, in one direction or both, but none within some majority.
+    Partial,
     /// A node loses power.
     Power,
     /// All nodes lose power at once.
@@ -85,6 +87,9 @@ pub(crate) struct Swarm {
     pub(crate) pace: u64,
     /// The maximum packet latency without faults.
     pub(crate) latency: Duration,
+    /// The round trip between nodes, in a run across regions. Such a run has the default timers and
+    /// no fault but [`Kind::Partial`], and must make progress throughout.
+    pub(crate) round_trip: Option<Duration>,
     /// The state budget of the linearizability search, per key.
     pub(crate) states: usize,
     /// This and the following fields go into the nodes' configuration.
@@ -155,13 +160,20 @@ impl Swarm {
             .choose(&mut rng)
             .unwrap_or(&3);
 
-        let mut faults: BTreeSet<Kind> = Kind::value_variants()
+        let mut kinds = Kind::value_variants().to_vec();
+        kinds.retain(|kind| *kind != Kind::Partial);
+        let mut faults: BTreeSet<Kind> = kinds
             .iter()
             .copied()
             .filter(|kind| rng.random_range(0..10) < kind.chance())
             .collect();
         // One more, so that no seed draws an empty set.
-        faults.extend(Kind::value_variants().choose(&mut rng));
+        faults.extend(kinds.choose(&mut rng));
+
+        let round_trip = draw_round_trip(seed);
+        if round_trip.is_some() {
+            faults = BTreeSet::from([Kind::Partial]);
+        }
         faults.retain(|kind| !overrides.without.contains(kind));
         faults.extend(&overrides.with);
 
@@ -176,6 +188,7 @@ impl Swarm {
             length: Duration::from_secs(overrides.seconds),
             pace: *[1, 1, 2, 4].choose(&mut rng).unwrap_or(&1),
             latency: Duration::from_millis(rng.random_range(1..=10)),
+            round_trip,
             states: Plan::STATES_MAX,
             seal_every_ms: rng.random_range(400..=2_000),
             heartbeat_ms: rng.random_range(50..=150),
@@ -185,9 +198,20 @@ impl Swarm {
         };
 
         // The pace is drawn even if it is overridden, so that the later draws stay the same.
+        let pace = if round_trip.is_some() { 1 } else { swarm.pace };
         Self {
-            pace: overrides.pace.unwrap_or(swarm.pace).max(1),
+            pace: overrides.pace.unwrap_or(pace).max(1),
             ..swarm
         }
     }
+}
+
+/// One seed in four runs across regions.
+fn draw_round_trip(seed: u64) -> Option<Duration> {
+    let mut rng = stream(seed, "regions");
+    if rng.random_range(0..4) > 0 {
+        return None;
+    }
+    let millis = [2, 80, 130, 200, 300, 300].choose(&mut rng)?;
+    Some(Duration::from_millis(*millis))
 }

@@ -49,6 +49,12 @@ impl Links {
             match effect {
                 Effect::Packets(max) => latency = latency.max(*max),
                 Effect::Nodes(_) => {}
+                Effect::Directions(directions) => {
+                    for &(from, to) in directions {
+                        let link = wanted.entry((from.min(to), from.max(to))).or_default();
+                        *link = link.combine(Link::OneWay(from < to));
+                    }
+                }
                 Effect::Sides(senders, receivers) => {
                     for &from in senders {
                         for &to in receivers {

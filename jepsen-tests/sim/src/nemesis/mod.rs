@@ -417,6 +417,7 @@ impl Nemesis {
             | Kind::HandOver
             | Kind::Hold
             | Kind::OneWay
+            | Kind::Partial
             | Kind::Power
             | Kind::PowerAll
             | Kind::Slow => {}
@@ -518,6 +519,7 @@ impl Nemesis {
             | Kind::Hold
             | Kind::Member
             | Kind::OneWay
+            | Kind::Partial
             | Kind::Slow
             | Kind::Wipe => {}
         }

@@ -19,6 +19,8 @@ pub(super) enum Effect {
     /// The packets between two groups of hosts; from the first to the second if the fault is
     /// one-way.
     Sides(BTreeSet<u64>, BTreeSet<u64>),
+    /// The packets from the first host of each pair to the second.
+    Directions(Vec<(u64, u64)>),
     /// All packets, which are delayed by up to this long.
     Packets(Duration),
 }
@@ -32,7 +34,7 @@ impl Effect {
                 .copied()
                 .filter(|host| *host != CLIENTS)
                 .collect(),
-            Self::Packets(_) => machines.keys().copied().collect(),
+            Self::Directions(_) | Self::Packets(_) => machines.keys().copied().collect(),
         }
     }
 }
@@ -122,7 +124,32 @@ impl Nemesis {
                 };
                 Effect::Sides(BTreeSet::from([from]), BTreeSet::from([to]))
             }
+            Kind::Partial => Effect::Directions(self.choose_broken_links(&members)),
             Kind::Slow => Effect::Packets(Duration::from_millis(self.rng.random_range(30..300))),
         })
+    }
+
+    /// Spares the links within one majority. The leader is outside it, because a leader that still
+    /// reaches some followers keeps them from voting.
+    fn choose_broken_links(&mut self, members: &[u64]) -> Vec<(u64, u64)> {
+        let leader = self.progress.observations.leaders.last();
+        let followers = members.iter().filter(|node| Some(**node) != leader);
+        let majority = followers.sample(&mut self.rng, members.len() / 2 + 1);
+
+        let mut broken = Vec::new();
+        for a in members {
+            for b in members.iter().filter(|b| a < *b) {
+                if majority.contains(&a) && majority.contains(&b) {
+                    continue;
+                }
+                match self.rng.random_range(0..5) {
+                    0 => {}
+                    1 => broken.push((*a, *b)),
+                    2 => broken.push((*b, *a)),
+                    _ => broken.extend([(*a, *b), (*b, *a)]),
+                }
+            }
+        }
+        broken
     }
 }
