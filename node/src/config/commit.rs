@@ -127,7 +127,8 @@ pub struct RaftSection {
     /// Lower bound of the random election timeout. A follower starts an election after the leader
     /// has been silent for `election_max_ms` plus that timeout.
     pub election_min_ms: u64,
-    /// Upper bound of the random election timeout.
+    /// Upper bound of the random election timeout, and the leader's lease. It must exceed two round
+    /// trips between the nodes, because only one heartbeat is in flight.
     pub election_max_ms: u64,
     /// The log is purged each time it has grown by this many bytes, so it holds one to two times
     /// this size plus a segment of 64 MiB. A member that is further behind catches up from a
@@ -143,8 +144,8 @@ impl Default for RaftSection {
     fn default() -> Self {
         Self {
             heartbeat_ms: 100,
-            election_min_ms: 300,
-            election_max_ms: 600,
+            election_min_ms: 400,
+            election_max_ms: 800,
             purge_bytes: 256 << 20,
             hold_bytes: 8 << 30,
         }

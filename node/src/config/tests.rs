@@ -57,7 +57,7 @@ fn rejects_unknown_keys_invalid_addresses_and_values_out_of_range() {
             "sealing.interval_ms",
         ),
         (
-            "election_max_ms = 600",
+            "election_max_ms = 800",
             "election_max_ms = 300",
             "raft.election_max_ms",
         ),

@@ -176,6 +176,7 @@ impl<M: Machine> Consensus<M> {
         let failed = signals.failed.clone();
         let links = LinkFactory {
             node,
+            lease: settings.election_max,
             transport: peers,
             snapshots: Arc::clone(&snapshots),
         };
@@ -774,6 +775,9 @@ fn raft_config(settings: &Settings) -> Result<Config, StartError> {
         // Followers write in parallel with the leader.
         broadcast_submitted_on_append: Some(true),
         enable_pre_vote: Some(true),
+        // A leader without a quorum falls silent for this long, or the followers that it still
+        // reaches would never vote for another.
+        quorum_loss_probe_interval: Some(millis(settings.election_max * 2)?),
         // A restarted leader must win a new election.
         enable_leader_restore: Some(false),
         // A log that went backwards has lost acknowledged entries.

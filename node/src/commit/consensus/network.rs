@@ -3,9 +3,9 @@
 //! Each member has one append in flight (openraft batches entries meanwhile), and the log store
 //! bounds its size. openraft's own timeout for an append is one heartbeat interval. That is far too
 //! short for a large batch on a busy disk, and timing out discards work that must then be repeated.
-//! So appends time out after [`APPEND_STALL_MAX`], while votes and heartbeats keep openraft's short
-//! timeouts. Heartbeats are a separate kind of call, so that the transport can keep them from
-//! queueing behind a large append.
+//! So appends time out after [`APPEND_STALL_MAX`]. Votes and heartbeats time out after one lease: a
+//! lease counts from the time of sending, so any earlier reply still helps. Heartbeats are a separate
+//! kind of call, so that the transport can keep them from queueing behind a large append.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -136,6 +136,7 @@ type AppendResponses<'s, R> = Result<
 /// Creates a [`Link`] for each member.
 pub(super) struct LinkFactory<T> {
     pub(super) node: u64,
+    pub(super) lease: Duration,
     pub(super) transport: T,
     pub(super) snapshots: Arc<dyn Snapshots>,
 }
@@ -148,6 +149,7 @@ impl<T: PeerTransport> LinkFactory<T> {
             to,
             address,
             append,
+            lease: self.lease,
             transport: self.transport.clone(),
             snapshots: Arc::clone(&self.snapshots),
         }
@@ -173,6 +175,7 @@ pub(super) struct Link<T> {
     address: String,
     /// The call kind with which this link sends appends: `Append` or `Heartbeat`.
     append: RaftCall,
+    lease: Duration,
     transport: T,
     snapshots: Arc<dyn Snapshots>,
 }
@@ -289,10 +292,10 @@ impl<R: Reply, T: PeerTransport> RaftNetworkV2<TypeConfig<R>> for Link<T> {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig<R>>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendResult<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
         let timeout = match self.append {
-            RaftCall::Heartbeat => option.hard_ttl(),
+            RaftCall::Heartbeat => self.lease,
             _ => APPEND_STALL_MAX,
         };
         let body = codec::encode_append(&request);
@@ -320,13 +323,13 @@ impl<R: Reply, T: PeerTransport> RaftNetworkV2<TypeConfig<R>> for Link<T> {
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig<R>>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
         let body = codec::encode_vote_request(&request);
         self.call(
             RaftCall::Vote,
             body,
-            option.soft_ttl(),
+            self.lease,
             codec::decode_vote_response,
         )
         .await
@@ -335,13 +338,13 @@ impl<R: Reply, T: PeerTransport> RaftNetworkV2<TypeConfig<R>> for Link<T> {
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig<R>>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
         let body = codec::encode_vote_request(&request);
         self.call(
             RaftCall::PreVote,
             body,
-            option.soft_ttl(),
+            self.lease,
             codec::decode_vote_response,
         )
         .await
@@ -375,14 +378,13 @@ impl<R: Reply, T: PeerTransport> RaftNetworkV2<TypeConfig<R>> for Link<T> {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig<R>>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
         let body = codec::encode_transfer(&request);
-        let timeout = option.soft_ttl();
         self.call(
             RaftCall::TransferLeader,
             body,
-            timeout,
+            self.lease,
             codec::decode_transfer_response,
         )
         .await
