@@ -2,14 +2,14 @@
 //! first or only the last members.
 
 use candor_ledger::checkpoint::CosignerPublic;
-use candor_ledger::entry::{Body, Member, MemberChange, Subject};
+use candor_ledger::entry::{Body, Entry, Member, MemberChange, Subject};
 use candor_ledger::ids::{NodeId, Seq, TreeSize};
 use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_ledger::proof::TlogProof;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::signature::CosignerKey;
-use candor_ledger::succession::{Succession, SuccessionError};
+use candor_ledger::succession::{Succession, SuccessionError, leave_id};
 use candor_ledger::tree::inclusion_path;
 use candor_ledger::verify::{Outcome, Verdict};
 
@@ -183,4 +183,40 @@ fn omitting_joins_does_not_shrink_the_quorum() {
         ),
         "{alone:?}"
     );
+}
+
+#[test]
+fn five_members_shrink_to_three_only_by_changes_that_state_who_remains() {
+    // Nodes 5 and 4 leave. The log states these members, and the verifier knows nodes 1 to 5.
+    let follow = |remaining: [&[u64]; 2]| {
+        let (mut sample, _) = replaced();
+        let mut followed = Succession::new(&policy_of(&sample, &[1, 2, 3, 4, 5])).unwrap();
+        let mut result = Ok(false);
+        for (node, remaining) in [5, 4].into_iter().zip(remaining) {
+            let leave = Body::Member(MemberChange::Leave(NodeId(node)));
+            let entry = Entry {
+                actor: "operator".to_owned(),
+                request_id: leave_id(&policy_of(&sample, remaining).members().unwrap()),
+                ..sample.next("", Subject::Ledger, leave)
+            };
+            let change = (sample.push_entry(entry), sample.seal_by(&[1, 2, 3]));
+            result = followed.follow(&receipts(&sample, &[change])[0]);
+        }
+        result.map(|_| followed.policy().required_nodes())
+    };
+    assert_eq!(follow([&[1, 2, 3, 4], &[1, 2, 3]]), Ok(2));
+
+    // Node 6 has joined between the two, and a thief of two keys leaves that out.
+    let omitted = follow([&[1, 2, 3, 4], &[1, 2, 3, 6]]);
+    assert!(
+        matches!(omitted, Err(SuccessionError::TooFew { .. })),
+        "{omitted:?}"
+    );
+}
+
+#[test]
+fn the_id_of_a_leave_is_that_of_the_format() {
+    let member = |node, byte| CosignerPublic::new(ORIGIN, NodeId(node), [byte; 32]);
+    let id = leave_id(&[member(1, 1), member(2, 2)]).unwrap();
+    assert_eq!(id.to_string(), "00000000-0000-7f6c-aa94-313cda91a76b");
 }

@@ -78,7 +78,7 @@ pub mod contents {
 /// Updating a trust policy through signed membership changes and key rotations.
 pub mod succession {
     pub use crate::audit::follower::{FollowError, PolicyFollower};
-    pub use crate::audit::succession::{Succession, SuccessionError};
+    pub use crate::audit::succession::{Succession, SuccessionError, leave_id};
 }
 
 #[doc(inline)]

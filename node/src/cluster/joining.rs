@@ -135,17 +135,45 @@ impl<E: Env> Cluster<E> {
             return Ok(true);
         };
 
-        let peers = self.consensus.status().peers;
-        let can_cosign = |node: NodeId| {
-            let silent = peers.get(&node.0).and_then(|peer| peer.silent);
-            silent.is_some_and(|silent| silent < SILENCE_MAX)
-                && self.require_caught_up(node.0).is_ok()
-        };
         let present = log
             .members
             .iter()
-            .filter(|member| member.node == self.own.node || can_cosign(member.node));
+            .filter(|member| self.can_cosign(member.node));
         Ok(present.count() >= majority(log.members.len() + 1))
+    }
+
+    /// Refuses a removal that too few members could sign. Clients follow it only if those that remain
+    /// are a majority of the earlier ones, which a cluster of two never has.
+    pub(super) fn require_signers_without(&self, leaving: NodeId) -> Result<(), ApiError> {
+        let Some(log) = rules::log(&*self.ledger.state.read())? else {
+            return Ok(());
+        };
+        let nodes: Vec<_> = log.members.iter().map(|member| member.node).collect();
+        // The removal of a member that is down may be the only way to seal again.
+        if nodes.len() <= 2 || !nodes.contains(&leaving) || !self.can_cosign(leaving) {
+            return Ok(());
+        }
+
+        let absent: Vec<_> = nodes
+            .iter()
+            .filter(|node| !self.can_cosign(**node))
+            .map(NodeId::to_string)
+            .collect();
+        if nodes.len() - absent.len() > majority(nodes.len()) {
+            return Ok(());
+        }
+        Err(refused(format!(
+            "clients could not follow this change, because too few of the other members can sign \
+             it: first start or remove node {}",
+            absent.join(" and ")
+        )))
+    }
+
+    fn can_cosign(&self, node: NodeId) -> bool {
+        let peers = self.consensus.status().peers;
+        let silent = peers.get(&node.0).and_then(|peer| peer.silent);
+        let responds = silent.is_some_and(|silent| silent < SILENCE_MAX);
+        node == self.own.node || (responds && self.require_caught_up(node.0).is_ok())
     }
 
     fn require_caught_up(&self, node: u64) -> Result<(), ApiError> {

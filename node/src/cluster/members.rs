@@ -15,6 +15,7 @@ use candor_ledger::ids::{NodeId, Seq};
 use candor_ledger::rules::{
     self, Admin, Change, Item, LogState, Outcome, RULES_NEWEST, RULES_V1, Stamp, ViewError,
 };
+use candor_ledger::succession::leave_id;
 use candor_proto::error_metadata;
 use candor_proto::tls::Tls;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -27,6 +28,7 @@ use crate::cluster::keys::{COSIGNER_KEY_PATH, Keys, LOG_KEY_PATH};
 pub use crate::cluster::new_member::NewMember;
 use crate::cluster::peers::{HandshakeState, Peers, Settled, address_text, addresses};
 use crate::commit::applied::Replica;
+use crate::commit::applied::cosigners;
 use crate::commit::apply::LedgerMachine;
 use crate::commit::clock_step::{Reading, StepGuard};
 use crate::commit::command::{Batch, Command};
@@ -280,6 +282,8 @@ impl<E: Env> Cluster<E> {
         if !is_member && !self.was_assigned(NodeId(node))? {
             return Err(unknown_node_error(node));
         }
+
+        self.require_signers_without(NodeId(node))?;
 
         match self.consensus.remove(node).await {
             // A repeated removal continues with the ledger change.
@@ -616,9 +620,18 @@ impl<E: Env> Cluster<E> {
 
     /// Like [`Cluster::record_member_change`], for any administrative change.
     async fn change_log(&self, actor: &str, change: Change) -> Result<Option<Seq>, ApiError> {
+        let mut request_id = None;
+        if let Change::Member(MemberChange::Leave(node)) = &change
+            && let Some(log) = rules::log(&*self.ledger.state.read())?
+        {
+            let mut remaining = cosigners(&log);
+            remaining.retain(|member| member.node != *node);
+            request_id = leave_id(&remaining);
+        }
+
         let admin = Admin {
             actor: actor.to_owned(),
-            request_id: None,
+            request_id,
             change,
         };
         let applied = self

@@ -17,8 +17,6 @@ use super::{
 use crate::common::output::{Count, Output};
 
 const REPORT_EVERY: Duration = Duration::from_secs(2);
-/// The size up to which a cluster is probably still growing from one node.
-const USUAL_VOTERS: usize = 3;
 
 /// Returns whether a promotion that failed may succeed later, as once the node has caught up.
 fn may_promote_later(error: &Error) -> bool {
@@ -55,7 +53,7 @@ pub(super) async fn add(
     } = join(cluster, address).await?;
 
     // Clients follow changes only when their policy fails, and one for a single node never does.
-    if voters.len() <= USUAL_VOTERS {
+    if voters.len() == 2 {
         eprintln!(
             "note: a trust policy that was written for a single node still accepts its cosignature \
              alone: once all nodes are added, distribute the output of `candor cluster policy \

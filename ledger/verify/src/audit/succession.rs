@@ -9,12 +9,34 @@
 //! quorum to nodes of their choice. The quorum is therefore never lowered below a majority of the
 //! original membership minus one member. Forging a checkpoint still takes the keys of that many
 //! original or later members.
+//!
+//! A cluster can still shrink, because a `leave` states who remains: see [`leave_id`]. If those are
+//! the members that the verifier has arrived at, no change is missing, and their quorum is allowed.
 
 use crate::audit::receipt::{Receipt, ReceiptError};
 use crate::entry::{Body, Entry, EntryError, MemberChange};
-use crate::format::ids::{NodeId, Seq, TreeSize};
+use crate::format::digest::sha3_256;
+use crate::format::ids::{NodeId, RequestId, Seq, TreeSize};
 use crate::trust::checkpoint::{CosignerPublic, majority, parse_cosigner_name};
 use crate::trust::policy::Policy;
+
+/// No change leads from a larger quorum to that of a single node.
+const QUORUM_FLOOR: usize = 2;
+
+/// Returns the `request_id` by which a `leave` states the members that remain, in ascending order.
+pub fn leave_id(remaining: &[CosignerPublic]) -> Option<RequestId> {
+    let mut preimage = b"candor.members.v1\n".to_vec();
+    for member in remaining {
+        preimage.extend(member.node.0.to_be_bytes().iter().chain(&member.key));
+    }
+
+    // The time is 0, and the other bits that a version 7 UUID leaves free are the digest's.
+    let mut id = *sha3_256(&preimage).first_chunk::<16>()?;
+    id[..6].fill(0);
+    id[6] = 0x70 | (id[6] & 0x0f);
+    id[8] = 0x80 | (id[8] & 0x3f);
+    RequestId::from_bytes(id).ok()
+}
 
 /// A policy that tracks the log's membership changes.
 #[derive(Clone, Debug)]
@@ -133,7 +155,7 @@ impl Succession {
         }
 
         let mut members = self.members.clone();
-        let node = match body {
+        let node = match &body {
             MemberChange::Join(new) => {
                 let origin = self
                     .members
@@ -144,8 +166,8 @@ impl Succession {
                 new.node
             }
             MemberChange::Leave(node) => {
-                members.retain(|member| member.node != node);
-                node
+                members.retain(|member| member.node != *node);
+                *node
             }
         };
 
@@ -160,7 +182,13 @@ impl Succession {
             .map_err(|problem| SuccessionError::NotProved { seq, problem })?;
 
         let quorum = majority(members.len());
-        let min = self.quorum_min;
+        let mut min = self.quorum_min;
+        if matches!(body, MemberChange::Leave(_))
+            && entry.request_id.is_some()
+            && entry.request_id == leave_id(&members)
+        {
+            min = min.min(quorum.max(QUORUM_FLOOR));
+        }
         if quorum < min || members.is_empty() {
             return Err(SuccessionError::TooFew { seq, quorum, min });
         }
@@ -169,6 +197,7 @@ impl Succession {
         self.policy = next.ok_or(SuccessionError::NoRoom(node))?;
         let before = std::mem::replace(&mut self.members, members);
         self.former.push((verified.checkpoint.size, before));
+        self.quorum_min = min;
         self.last = Some(seq);
         Ok(true)
     }
