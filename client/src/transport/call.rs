@@ -479,6 +479,13 @@ impl<'a> Attempts<'a> {
                 }
                 self.may_have_applied |= effect == Effect::Unknown;
 
+                // Each node has retried by itself, and all of them share the archive.
+                if code == Some(ErrorCode::ArchiveUnavailable)
+                    && self.in_round >= self.inner.endpoints.len()
+                {
+                    return Err(self.give_up());
+                }
+
                 let leader = leader
                     .and_then(|address| self.inner.endpoints.learn(&address))
                     .filter(|index| *index != channel.index);
@@ -495,6 +502,11 @@ impl<'a> Attempts<'a> {
         // An unverified response says nothing about whether the request took effect.
         self.may_have_applied = true;
         match rejection {
+            // The change was made, so its caller must not repeat it as a new one.
+            VerificationError::Final(error @ Error::Memory { .. }) if self.outcome_is_unknown() => {
+                self.failures.last = Some(format!("UNPROVEN: {error}"));
+                return Err(self.give_up());
+            }
             VerificationError::Final(error) => return Err(error),
             VerificationError::Misbehaviour(proof) => return Err(self.inner.distrust(*proof)),
             VerificationError::Behind { received, known } => {
@@ -638,6 +650,12 @@ impl LastFailure<'_> {
 }
 
 impl Error {
+    /// Returns whether a read failed because it needs entries from an archive that is unreachable.
+    pub(crate) fn is_archive_outage(&self) -> bool {
+        let last = self.last_failure();
+        last.is_some_and(|last| last.involves(ErrorCode::ArchiveUnavailable))
+    }
+
     /// Returns the last failure of a call that gave up retrying.
     pub(crate) fn last_failure(&self) -> Option<LastFailure<'_>> {
         match self {

@@ -67,6 +67,18 @@ pub(super) async fn join(
     }
 
     match try_to_join(client, &mut records, placing).await {
+        // Only the records of archived cases stay where they are.
+        Err(error) if error.is_archive_outage() => {
+            let mut warnings = Vec::new();
+            for record in records.chunks_mut(1) {
+                match try_to_join(client, record, placing).await {
+                    Err(error) if error.is_archive_outage() => {}
+                    Err(error) if error.fault() == Fault::World => return Err(error),
+                    joined => warnings.extend(joined.unwrap_or_default()),
+                }
+            }
+            Ok(warnings)
+        }
         Err(error) if error.fault() == Fault::World => Err(error),
         // Recording goes on for a writer that cannot search.
         joined => Ok(joined.unwrap_or_default()),

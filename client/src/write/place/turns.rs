@@ -44,8 +44,10 @@ impl Client {
             .collect();
         let found = match self.find_each(&searches).await {
             Ok(found) => found,
-            Err(error) if error.fault() == Fault::World => return Err(error),
-            // A token that may only append can still record.
+            Err(error) if error.fault() == Fault::World && !error.is_archive_outage() => {
+                return Err(error);
+            }
+            // A token that may only append can still record, and so can anybody without the archive.
             Err(_) => return Ok(turns.iter().map(|turn| (*turn, turn.to_string())).collect()),
         };
 

@@ -17,6 +17,8 @@ use crate::error::ApiError;
 
 /// The time before its deadline at which a paged read of archived entries ends its page.
 const PAGE_MARGIN: Duration = Duration::from_secs(1);
+/// The longest wait for an archive that is known to be unreachable.
+const OUTAGE_WAIT: Duration = Duration::from_secs(1);
 
 impl<E: Env> Api<E> {
     /// Reads one entry, from the archive if necessary.
@@ -72,6 +74,15 @@ impl<E: Env> Api<E> {
         call: &Call,
         fetch: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
+        let mut fetch = std::pin::pin!(fetch);
+        let soon = self.cluster.env.monotonic() + OUTAGE_WAIT;
+        if let Ok(fetched) = tokio::time::timeout_at(soon.min(call.deadline), &mut fetch).await {
+            return fetched;
+        }
+        if self.ledger.reader.archive_status().is_unreachable {
+            return Err(self.archive_timeout());
+        }
+
         let fetched = tokio::time::timeout_at(call.deadline, fetch).await;
         fetched.map_err(|_| self.archive_timeout())?
     }
@@ -80,7 +91,7 @@ impl<E: Env> Api<E> {
         let location = self.ledger.reader.archive_location().unwrap_or_default();
         StoreError::Archive(ArchiveError::Unavailable {
             location: location.to_owned(),
-            problem: "no response before the deadline".to_owned(),
+            problem: "no response in time".to_owned(),
         })
     }
 

@@ -14,7 +14,8 @@ use std::ops::Range;
 
 use candor_ledger::codec::{Malformed, Reader, Writer};
 use candor_ledger::digest::sha3_256;
-use candor_ledger::entry::{Body, Entry, Subject};
+use candor_ledger::entry::{Body, Entry, Subject, tenant};
+use candor_ledger::rules::{erasure_request, roles, settings};
 use candor_ledger::time::Micros;
 use memchr::memmem::Finder;
 
@@ -29,7 +30,7 @@ const FORMAT: u32 = 1;
 pub(in crate::data::store) struct ArchiveIndex {
     pub(in crate::data::store) blocks: Vec<Block>,
     /// The entries that apply and the sealer may read: changes to the ledger itself, and the seals
-    /// through which those are found.
+    /// through which those are found. Also those that are read before a write.
     pub(in crate::data::store) resident: BTreeMap<u64, Vec<u8>>,
     pub(in crate::data::store) last_time: Micros,
 }
@@ -112,6 +113,8 @@ impl IndexBuilder {
         let finders = [
             Finder::new(br#""op":"ledger."#),
             Finder::new(br#""op":"cache.write""#),
+            Finder::new(br#""subject":"decision:candor."#),
+            Finder::new(br#""subject":"decision:erasure-requests""#),
         ];
         for (seq, line) in (self.next_seq()..).zip(entries) {
             if seq == 0 {
@@ -136,7 +139,7 @@ impl IndexBuilder {
             .push_block(self.first, count, len, sha3_256(compressed));
     }
 
-    /// Lists a write's output, or makes the entry resident if apply or the sealer may need it.
+    /// Lists a write's output, or makes the entry resident if apply, the sealer or a writer may need it.
     fn add_entry(&mut self, seq: u64, entry: Entry, line: &[u8]) {
         let resident = &mut self.index.resident;
         match entry.body {
@@ -156,6 +159,9 @@ impl IndexBuilder {
             _ if entry.subject == Subject::Ledger => {
                 resident.insert(seq, line.to_vec());
                 self.keeps_next_seal = true;
+            }
+            Body::RecordAdd(add) if is_read_before_writes(&entry.subject, &add.kind) => {
+                resident.insert(seq, line.to_vec());
             }
             _ => {}
         }
@@ -195,6 +201,13 @@ impl IndexBuilder {
 
         framed::encode(MAGIC, FORMAT, &body.finish())
     }
+}
+
+/// A writer reads the tenant's keys and the requests for erasure, and a node the roles and settings.
+fn is_read_before_writes(subject: &Subject, kind: &str) -> bool {
+    let governing = [tenant::DECISION, roles::DECISION, settings::DECISION];
+    matches!(subject, Subject::Decision(id) if governing.contains(&id.as_str()))
+        || erasure_request::is_request(subject, kind)
 }
 
 /// Decodes the index at `path`, of the file that starts at entry `first`.

@@ -272,6 +272,11 @@ async fn archived_entries_are_served_audited_and_copied_and_an_outage_stops_no_w
     drop(minio);
     restart(&mut cluster, |_| {}).await;
     s3.expect(root, 0, &format!("record add loan-18 {decision}"));
+    s3.expect(
+        root,
+        0,
+        "record add loan-17 --kind outcome --field action=paid",
+    );
     s3.expect(root, 0, "cluster policy --trust policy --out policy.new");
     let refused = s3.expect(root, 3, "record show loan-17 --timeout 3s");
     assert!(refused.contains("ARCHIVE_UNAVAILABLE"), "{refused}");
