@@ -96,6 +96,10 @@ struct ChangeFlags {
     /// Add a name to the certificates of a role, as in `gateway=ai.example.com`. Repeatable.
     #[arg(long = "alias", value_name = "ROLE=NAME", value_parser = names::alias)]
     aliases: Vec<(Role, String)>,
+    /// Use another port, as in `gateway=8443`. The names are client, peer and http for the nodes, and
+    /// anchor, index, backup, gateway and console. Repeatable.
+    #[arg(long = "port", value_name = "NAME=NUMBER", value_parser = init::parse_port)]
+    ports: Vec<(init::Port, u16)>,
     #[command(flatten)]
     hosts: HostFlags,
     #[command(flatten)]
@@ -189,6 +193,7 @@ impl From<ChangeFlags> for Change {
             anchors_to: flags.anchors_to,
             feed_to: flags.feed_to,
             aliases: flags.aliases,
+            ports: flags.ports,
             hosts: flags.hosts.into(),
             chart: flags.chart.into(),
         }

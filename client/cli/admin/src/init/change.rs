@@ -4,6 +4,7 @@ use candor_services::Usage;
 use candor_services::secrets::fill_random;
 
 use super::plan::{BackupMode, Host, Plan, Platform, Role};
+use super::ports::Port;
 
 pub(super) const DEFAULT_UPSTREAM: &str = "https://api.openai.com/v1";
 const DEFAULT_REPLICAS: u8 = 3;
@@ -25,6 +26,7 @@ pub struct Change {
     pub feed_to: Option<String>,
     /// Further names for the certificates of a role.
     pub aliases: Vec<(Role, String)>,
+    pub ports: Vec<(Port, u16)>,
     pub hosts: HostChanges,
     pub chart: ChartChanges,
 }
@@ -75,6 +77,9 @@ impl Change {
             let problem = "a deployment needs nodes: name their hosts, usually three";
             return Err(Usage(problem.to_owned()));
         }
+
+        plan.ports.extend(self.ports.iter().copied());
+        plan.check_ports(before).map_err(Usage)?;
 
         for (role, name) in &self.aliases {
             plan.aliases.entry(*role).or_default().insert(name.clone());

@@ -4,6 +4,7 @@ use anyhow::ensure;
 
 use super::credentials::{CA, METRICS_TOKEN};
 use super::plan::{BackupMode, Host, OPERATORS, Plan, Platform, Role, Tenant};
+use super::ports::Port;
 use super::tree::FileTree;
 use crate::files::{
     AnchorFile, ClientFile, Destination, GatewayAuth, GatewayFile, Index, NodeAddresses, NodeFile,
@@ -18,14 +19,6 @@ pub(super) const BACKUP_CLIENT: &str = "backup-client.toml";
 pub(super) const BACKUP_TOKEN: &str = "backup.token";
 const OPERATOR_TOKEN: &str = "operator.token";
 const TENANT_POLICY: &str = "tenant/policy";
-pub(super) const CLIENT_PORT: u16 = 7401;
-const PEER_PORT: u16 = 7402;
-const HTTP_PORT: u16 = 7403;
-const ANCHOR_PORT: u16 = 7390;
-const INDEX_PORT: u16 = 7392;
-const BACKUP_PORT: u16 = 7393;
-const GATEWAY_PORT: u16 = 7480;
-const CONSOLE_PORT: u16 = 7490;
 
 /// Reads the trust policy, which exists once the cluster is initialized.
 pub(super) fn read_policy(tree: &FileTree<'_>, plan: &Plan) -> anyhow::Result<Option<String>> {
@@ -87,9 +80,9 @@ pub(super) fn services(plan: &Plan, has_trail: bool) -> Vec<Service> {
             let url = |port, path| Some(format!("https://{}{path}", host.address(port)));
             let is_chart = plan.platform == Platform::Kubernetes;
             match role {
-                Role::Gateway => service.url = url(GATEWAY_PORT, "/readyz"),
-                Role::Console => service.url = url(CONSOLE_PORT, "/readyz"),
-                Role::Anchor if !is_chart => service.url = url(ANCHOR_PORT, "/livez"),
+                Role::Gateway => service.url = url(plan.port(Port::Gateway), "/readyz"),
+                Role::Console => service.url = url(plan.port(Port::Console), "/readyz"),
+                Role::Anchor if !is_chart => service.url = url(plan.port(Port::Anchor), "/livez"),
                 Role::Backup if plan.listens(role) => {
                     let address = backup_address(plan, host);
                     service.url = Some(format!("https://{address}/health/backup"));
@@ -110,9 +103,11 @@ pub(super) fn services(plan: &Plan, has_trail: bool) -> Vec<Service> {
 fn backup_address(plan: &Plan, host: &Host) -> String {
     match plan.hosts_with(Role::Anchor).next() {
         // compose.yaml mounts the backup's files in the anchor's container.
-        Some(anchor) if plan.platform == Platform::Compose => anchor.address(ANCHOR_PORT),
-        _ if plan.anchor_backs_up(host) => host.address(ANCHOR_PORT),
-        _ => host.address(BACKUP_PORT),
+        Some(anchor) if plan.platform == Platform::Compose => {
+            anchor.address(plan.port(Port::Anchor))
+        }
+        _ if plan.anchor_backs_up(host) => host.address(plan.port(Port::Anchor)),
+        _ => host.address(plan.port(Port::Backup)),
     }
 }
 
@@ -121,7 +116,7 @@ pub(super) fn client(plan: &Plan, tenant: &str, token: &str, checkpoint: &str) -
     let url = |host: &Host, port| format!("https://{}", host.address(port));
     let endpoints = plan
         .hosts_with(Role::Node)
-        .map(|host| url(host, CLIENT_PORT));
+        .map(|host| url(host, plan.port(Port::Client)));
     let mut file = ClientFile::new(endpoints.collect(), tenant, token);
     file.ca_file = Some("ca.crt".into());
     file.checkpoint_file = Some(checkpoint.into());
@@ -134,7 +129,7 @@ pub(super) fn client(plan: &Plan, tenant: &str, token: &str, checkpoint: &str) -
     // `candor token create` passes the operator's on to the configurations that it writes.
     if own_tenant.is_some() || token == OPERATOR_TOKEN {
         let anchor = plan.hosts_with(Role::Anchor).next();
-        file.index = anchor.map(|anchor| url(anchor, INDEX_PORT));
+        file.index = anchor.map(|anchor| url(anchor, plan.port(Port::Index)));
     }
     file.to_text()
 }
@@ -153,13 +148,13 @@ pub(super) fn node(plan: &Plan, host: &Host, id: u64) -> String {
             folder: folder.into(),
         },
         listen: NodeAddresses {
-            client: host.listen_address(CLIENT_PORT),
-            peer: host.listen_address(PEER_PORT),
-            http: Some(host.listen_address(HTTP_PORT)),
+            client: host.listen_address(plan.port(Port::Client)),
+            peer: host.listen_address(plan.port(Port::Peer)),
+            http: Some(host.listen_address(plan.port(Port::Http))),
         },
         advertise: Some(NodeAddresses {
-            client: host.address(CLIENT_PORT),
-            peer: host.address(PEER_PORT),
+            client: host.address(plan.port(Port::Client)),
+            peer: host.address(plan.port(Port::Peer)),
             http: None,
         }),
         tls: Some(Tls {
@@ -179,7 +174,7 @@ pub(super) fn node(plan: &Plan, host: &Host, id: u64) -> String {
 /// Returns a `gateway.toml`.
 pub(super) fn gateway(plan: &Plan, host: &Host, has_upstream_key: bool) -> String {
     let file = GatewayFile {
-        listen: Some(host.listen_address(GATEWAY_PORT)),
+        listen: Some(host.listen_address(plan.port(Port::Gateway))),
         client: Some("client.toml".into()),
         folder: Some("/var/lib/candor-gateway/journal".into()),
         tls: Some(tls_of(Role::Gateway)),
@@ -219,14 +214,14 @@ pub(super) fn anchor(plan: &Plan, host: &Host) -> String {
             "/var/lib/candor-anchor/anchors",
         )),
         index: Some(Index {
-            listen: host.listen_address(INDEX_PORT),
+            listen: host.listen_address(plan.port(Port::Index)),
             host: Some(host.name.clone()),
             ca_file: Some("ca.crt".into()),
             certificate_file: Some(tls.certificate),
             key_file: Some(tls.key),
         }),
         backup: plan.anchor_backs_up(host).then_some(backup),
-        ..service_file(host, Role::Anchor, ANCHOR_PORT)
+        ..service_file(host, Role::Anchor, plan.port(Port::Anchor))
     };
     file.to_text()
 }
@@ -247,7 +242,7 @@ pub(super) fn backup(plan: &Plan, host: &Host) -> String {
             plan.backup_to.as_deref(),
             "/var/lib/candor-backup/backup",
         )),
-        ..service_file(host, Role::Backup, BACKUP_PORT)
+        ..service_file(host, Role::Backup, plan.port(Port::Backup))
     };
     file.to_text()
 }
@@ -282,7 +277,7 @@ pub(super) fn environment(plan: &Plan, host: &Host, role: Role) -> Option<String
         Role::Console => Some(format!(
             "OPTIONS=--listen {} --tls-certificate /etc/candor/console/tls.crt \
              --tls-key /etc/candor/console/tls.key\n",
-            host.listen_address(CONSOLE_PORT)
+            host.listen_address(plan.port(Port::Console))
         )),
         Role::Backup if !plan.listens(role) => {
             plan.backup_to.as_ref().map(|to| format!("LOCATION={to}\n"))

@@ -13,6 +13,7 @@ use toml::{Table, Value};
 use super::change::{self, ChartChanges, DEFAULT_UPSTREAM};
 use super::names;
 use super::plan::{BackupMode, Host, OtherTenant, Plan, Platform, Role};
+use super::ports::Ports;
 use super::toml_text;
 use super::tree::FileTree;
 
@@ -75,6 +76,8 @@ struct General {
     replicas: Option<u8>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     aliases: BTreeMap<Role, BTreeSet<String>>,
+    #[serde(default, skip_serializing_if = "Ports::is_empty")]
+    ports: Ports,
 }
 
 #[derive(Deserialize)]
@@ -281,6 +284,7 @@ impl General {
             namespace: is_chart.then(|| plan.namespace.clone()),
             replicas: is_chart.then(|| u8::try_from(nodes).unwrap_or(u8::MAX)),
             aliases: plan.aliases.clone(),
+            ports: plan.ports.clone(),
         }
     }
 
@@ -311,6 +315,8 @@ impl General {
         plan.anchors_to.clone_from(&self.anchors_to);
         plan.feed_to.clone_from(&self.feed_to);
         plan.aliases.clone_from(&self.aliases);
+        plan.ports.clone_from(&self.ports);
+        plan.check_ports(before).map_err(anyhow::Error::msg)?;
 
         let has_destination = plan.backup_to.is_some() || plan.anchors_to.is_some();
         ensure!(

@@ -9,6 +9,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr};
 
+use super::ports::{self, Port, Ports};
 use super::tree::{FileTree, Manifest};
 use candor_services::files::read_text;
 
@@ -52,6 +53,8 @@ pub struct Plan {
     pub(super) backup_to: Option<String>,
     pub(super) anchors_to: Option<String>,
     pub(super) feed_to: Option<String>,
+    #[serde(default, skip_serializing_if = "Ports::is_empty")]
+    pub(super) ports: Ports,
     /// The prefix of the chart's objects, and their namespace.
     pub(super) release: String,
     pub(super) namespace: String,
@@ -140,6 +143,15 @@ impl<'a> Grant<'a> {
 }
 
 impl Plan {
+    pub(super) fn check_ports(&self, before: Option<&Self>) -> Result<(), String> {
+        let before = before.map(|before| &before.ports);
+        ports::check(&self.ports, before, self.platform == Platform::Systemd)
+    }
+
+    pub(super) fn port(&self, port: Port) -> u16 {
+        port.number(&self.ports)
+    }
+
     pub(super) fn read(folder: &Path) -> anyhow::Result<Option<Self>> {
         let path = folder.join(FILE);
         let invalid = || format!("cannot use `{}`", path.display());

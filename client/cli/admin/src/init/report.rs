@@ -3,11 +3,12 @@
 use std::path::Path;
 
 use super::certificates::NEXT_CA_KEY;
-use super::configs::{CLIENT_PORT, POLICY};
+use super::configs::POLICY;
 use super::credentials::{CA_KEY, CLIENT_CA_KEY, LOG_KEY, TENANT_KEY};
 use super::description;
 use super::existing::ExistingLedger;
 use super::plan::{BackupMode, Host, Plan, Platform, Role};
+use super::ports::Port;
 use super::render::FILES;
 use super::tokens::NEXT_TOKENS;
 use super::tree::{FileTree, Step};
@@ -120,14 +121,14 @@ impl Report<'_> {
             ]);
         } else if self.plan.platform != Platform::Kubernetes {
             if let Some((_, host)) = moving_node {
-                let address = quoted(&host.address(CLIENT_PORT));
+                let address = quoted(&host.address(self.plan.port(Port::Client)));
                 steps.push(format!("candor cluster move {address} --config {config}"));
             }
 
             let removed = self.plan.leaving.iter();
             steps.extend(removed.map(|id| format!("candor cluster remove {id} --config {config}")));
             for host in self.plan.hosts.iter().filter(|host| self.is_joining(host)) {
-                let address = quoted(&host.address(CLIENT_PORT));
+                let address = quoted(&host.address(self.plan.port(Port::Client)));
                 steps.push(format!("candor cluster add {address} --config {config}"));
             }
 

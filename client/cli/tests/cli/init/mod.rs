@@ -245,6 +245,9 @@ fn invalid_input_or_a_missing_key_changes_nothing() {
         ("--alias node=n1", "both a node and an alias"),
         ("--application a\"b", "letters, digits"),
         ("--backup-to s3://a/b\nLD_PRELOAD=c", "without credentials"),
+        ("--port client=9401", "cannot change after the first run"),
+        ("--port gateway=7490", "are both 7490"),
+        ("--port web=8443", "The names are client"),
         ("--replicas 5", "need `--platform kubernetes`"),
         ("--folder elsewhere n1", "needs `--origin` and `--tenant`"),
     ] {
@@ -279,6 +282,27 @@ fn under_compose_the_backup_is_prepared_to_run_in_the_anchor() {
     );
     let client = deployment.read("hosts/backup/backup/client.toml");
     assert!(client.contains("/data/backup-checkpoint.note"), "{client}");
+}
+
+#[test]
+fn chosen_ports_reach_every_file_and_outlast_the_next_run() {
+    let deployment = Deployment(tempfile::tempdir().unwrap());
+    let ports = "--port client=9401 --port peer=9402 --port gateway=8443";
+    let init = "ops init --origin log.example/a --tenant acme --services ai n1";
+    deployment.run(&format!("{init} {ports}"));
+    deployment.run("ops init");
+
+    let node = deployment.read("hosts/n1/node/node.toml");
+    assert!(
+        node.contains("n1:9401") && node.contains("n1:9402") && node.contains(":7403"),
+        "{node}"
+    );
+    assert!(deployment.read("operator/client.toml").contains("n1:9401"));
+    assert!(
+        deployment
+            .read("operator/services.toml")
+            .contains("ai:8443")
+    );
 }
 
 #[test]
