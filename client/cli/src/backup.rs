@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use candor_client::Config;
 use candor_client::internal::owner::{self, find_config};
 use candor_ledger::policy::Policy;
@@ -21,6 +22,7 @@ use comfy_table::Table;
 use comfy_table::presets::NOTHING;
 use serde_json::json;
 
+use crate::cluster::kept_policies;
 use crate::common::output::{Count, Output, progress_bar};
 use crate::common::session::{Connection, block_on, read_text};
 
@@ -37,7 +39,7 @@ Examples:
   candor backup create /backups/candor --config backup.toml
   candor backup create s3://backups/candor --config backup.toml --verify-every 7d --rehearse-every 30d")]
     Create(Box<CreateArgs>),
-    /// Choose the directory or cluster that continues the ledger, after a replaced one has come back.
+    /// Choose the directory or cluster that continues the ledger: a copy, or one of two after a restore.
     ///
     /// Every other directory of this ledger then records nothing, and another cluster raises an alarm
     /// until you stop it. What was recorded or erased only there is not carried over.
@@ -197,6 +199,39 @@ struct TrustArgs {
 }
 
 impl TrustArgs {
+    /// Returns the policy for this backup, which may be one that a recovery has kept.
+    async fn policy_for(&self, branches: &Branches) -> anyhow::Result<Policy> {
+        let current = self.policy()?;
+        let kept = match &self.trust {
+            Some(path) => kept_policies::read(path)?,
+            None => Vec::new(),
+        };
+        if kept.is_empty() {
+            return Ok(current);
+        }
+
+        let mut policies = vec![current];
+        for (path, text) in &kept {
+            policies.push(
+                Policy::parse(text).with_context(|| format!("cannot use `{}`", path.display()))?,
+            );
+        }
+        let chosen = branches
+            .choose_policy(&policies, self.branch.as_deref())
+            .await
+            .unwrap_or(0);
+        if let Some((path, _)) = chosen
+            .checked_sub(1)
+            .and_then(|position| kept.get(position))
+        {
+            eprintln!(
+                "using `{}`, because this backup ends before the last recovery",
+                path.display()
+            );
+        }
+        Ok(policies.swap_remove(chosen))
+    }
+
     fn policy(&self) -> anyhow::Result<Policy> {
         if let Some(path) = &self.trust {
             return Ok(Policy::parse(&read_text(path)?)?);
@@ -346,10 +381,10 @@ async fn probe(args: &ListArgs, output: Output) -> anyhow::Result<ExitCode> {
 }
 
 async fn verify(args: &VerifyArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let policy = args.trust.policy()?;
     let location = Location::open(&args.location, args.archive.as_deref(), false)?;
     let location = location.with_scratch(args.scratch.clone());
     let branches = Branches::read(&location).await?;
+    let policy = args.trust.policy_for(&branches).await?;
     let branch = match &args.trust.branch {
         Some(name) => branches.named(name)?,
         None => branches.of_policy(&policy),
@@ -383,10 +418,10 @@ async fn verify(args: &VerifyArgs, output: Output) -> anyhow::Result<ExitCode> {
 
 #[cfg(feature = "server")]
 async fn restore(args: &RestoreArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let policy = args.trust.policy()?;
     let location = Location::open(&args.from, args.archive.as_deref(), false)?;
     let location = location.with_scratch(args.scratch.clone());
     let branches = Branches::read(&location).await?;
+    let policy = args.trust.policy_for(&branches).await?;
     let (branch, policy) = branches
         .for_restore(&policy, args.trust.branch.as_deref(), &args.accept_recovery)
         .await?;

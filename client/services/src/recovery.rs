@@ -227,11 +227,7 @@ impl Recovery {
     /// Returns the policy with the new members as its quorum, and the earlier ones as former up to
     /// the size `end`.
     fn apply(&self, policy: &Policy, end: TreeSize) -> anyhow::Result<Policy> {
-        let key = |member: &CosignerPublic| {
-            Ok(VerifierKey::for_cosigner(&member.name, &member.key)?.to_string())
-        };
-        let keys: Vec<_> = self.before.iter().map(key).collect::<anyhow::Result<_>>()?;
-        let former = format!("former {end} {}", keys.join(" "));
+        let former = former_line(end, &self.before)?;
         let policy = policy
             .with_members(&self.after)
             .with_context(|| format!("the policy has no room for {self}"))?;
@@ -281,6 +277,33 @@ impl FollowedPolicy {
             None => Ok(()),
         }
     }
+}
+
+fn former_line(end: TreeSize, members: &[CosignerPublic]) -> anyhow::Result<String> {
+    let key = |member: &CosignerPublic| {
+        Ok(VerifierKey::for_cosigner(&member.name, &member.key)?.to_string())
+    };
+    let keys: Vec<_> = members.iter().map(key).collect::<anyhow::Result<_>>()?;
+    Ok(format!("former {end} {}", keys.join(" ")))
+}
+
+/// Names the members of a recovery that was given up, so that clients set their checkpoints aside.
+///
+/// Their authority ends at size 1, which no checkpoint has.
+pub fn with_abandoned(policy: &Policy, abandoned: &Policy) -> anyhow::Result<Policy> {
+    let Some(members) = abandoned.members() else {
+        return Ok(policy.clone());
+    };
+    let line = former_line(TreeSize(1), &members)?;
+
+    let text = policy.to_text();
+    let mut lines: Vec<_> = text
+        .lines()
+        .filter(|line| !line.starts_with("former 1 "))
+        .collect();
+    let first_former = lines.iter().position(|line| line.starts_with("former "));
+    lines.insert(first_former.unwrap_or(lines.len()), &line);
+    Ok(Policy::parse(&(lines.join("\n") + "\n"))?)
 }
 
 /// Removes the `former` lines that `trusted` lacks, if `is_unwanted` holds for their number of nodes.

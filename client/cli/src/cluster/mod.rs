@@ -23,6 +23,7 @@ use crate::common::session::{self, Connection, TlsFlags};
 mod add;
 mod clock;
 mod init;
+pub(crate) mod kept_policies;
 mod policy;
 mod recover;
 mod revoke_token;
@@ -131,7 +132,7 @@ Example:
     /// The recovered node and the new ones must be running. If the policy is that of a deployment,
     /// `candor ops init` then hands it to every host.
     Recover {
-        /// The policy from before the loss. It is replaced, and kept as `FILE.before-recovery`.
+        /// The policy from before the loss. It is replaced, and kept as `FILE.before-recovery`, or later with a number.
         #[arg(long, value_name = "FILE")]
         trust: PathBuf,
         /// Also follow an earlier recovery that the policy lacks, as `candor backup restore` did. Repeatable.

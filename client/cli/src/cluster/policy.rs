@@ -25,6 +25,16 @@ pub(super) struct Updated {
     pub(super) recovery: Option<String>,
 }
 
+/// The cluster is not the one that a policy is for.
+#[derive(Debug)]
+pub(super) struct DoesNotFollow(String);
+
+impl std::fmt::Display for DoesNotFollow {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
 /// Returns the policy that follows from `text`, which is the contents of the file `path`.
 pub(super) async fn update(
     cluster: &Cluster,
@@ -40,10 +50,10 @@ pub(super) async fn update(
             Some(_) => "changes whose signatures still count under its `retire` lines",
             None => "signed changes",
         };
-        format!(
+        DoesNotFollow(format!(
             "the current policy does not follow from `{path}` through {changes}: compare it with a \
              copy from a source you trust"
-        )
+        ))
     };
 
     // The leader is asked, because a lagging node may lack a change.

@@ -4,12 +4,16 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context as _, bail, ensure};
-use candor_services::recovery::with_comments;
+use candor_ledger::policy::Policy;
+use candor_services::recovery::{with_abandoned, with_comments};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::policy::{self, Acceptance};
-use super::{Cluster, POLL_INTERVAL, add, fetch_identity, member_from_identity, start_deadline};
+use super::policy::{self, Acceptance, DoesNotFollow, Updated};
+use super::{
+    Cluster, POLL_INTERVAL, add, fetch_identity, kept_policies, member_from_identity,
+    start_deadline,
+};
 use crate::common::output::{Output, write_file};
 use crate::common::session::read_text;
 
@@ -30,13 +34,10 @@ pub(super) async fn recover(
         }
     }
 
-    let updated = policy::update(cluster, trust, &trusted, false, Acceptance::Own(earlier)).await?;
+    let updated = update_policy(cluster, trust, &trusted, earlier).await?;
     let text = with_comments(&updated.text, &trusted);
     if text != trusted {
-        // A backup that ends before the recovery verifies only under the old policy.
-        let mut old = trust.as_os_str().to_owned();
-        old.push(".before-recovery");
-        write_file(Path::new(&old), trusted.as_bytes())?;
+        kept_policies::keep(trust, &trusted)?;
         write_file(trust, text.as_bytes())?;
     }
     render_deployment(trust)?;
@@ -52,6 +53,35 @@ pub(super) async fn recover(
             None => done,
         }
     })
+}
+
+/// Follows the current policy. If that is of a recovery which was given up, it follows a kept one.
+async fn update_policy(
+    cluster: &Cluster,
+    trust: &Path,
+    trusted: &str,
+    earlier: &[String],
+) -> anyhow::Result<Updated> {
+    let acceptance = Acceptance::Own(earlier);
+    let error = match policy::update(cluster, trust, trusted, false, acceptance).await {
+        Err(error) if error.is::<DoesNotFollow>() => error,
+        updated => return updated,
+    };
+
+    for (path, text) in kept_policies::read(trust)? {
+        let mut updated = match policy::update(cluster, &path, &text, false, acceptance).await {
+            Err(error) if error.is::<DoesNotFollow>() => continue,
+            updated => updated?,
+        };
+        eprintln!(
+            "this cluster does not continue the recovery of `{}`, which is given up",
+            trust.display()
+        );
+        updated.text =
+            with_abandoned(&Policy::parse(&updated.text)?, &Policy::parse(trusted)?)?.to_text();
+        return Ok(updated);
+    }
+    Err(error)
 }
 
 /// Waits until the leader has finished its restore and sealed that. Returns the voters.

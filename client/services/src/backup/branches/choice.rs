@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use anyhow::{bail, ensure};
 use candor_ledger::internal::recovery::Recoveries;
+use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_macros::compiled_once;
 
 use super::{Branch, Branches, MAIN, name_at, name_of};
-use crate::backup::branch_list::has_member_of;
+use crate::backup::branch_list::{ends_of, has_member_of};
 use crate::recovery::{FollowedPolicy, follow};
 
 impl Branches {
@@ -20,6 +21,42 @@ impl Branches {
 
         let has_member = |branch: &&Branch| has_member_of(&branch.changes, policy);
         self.later.iter().rfind(has_member).unwrap_or(&self.main)
+    }
+
+    /// Returns the position of the first of a ledger's policies that is for a branch of this backup,
+    /// or for the named one. They are ordered newest first: the last recovery may have no backup yet.
+    #[compiled_once]
+    pub async fn choose_policy(&self, policies: &[Policy], name: Option<&str>) -> Option<usize> {
+        let mut signed_by_a_member = None;
+        for (position, policy) in policies.iter().enumerate() {
+            let branch = match name {
+                Some(name) => self.named(name).ok()?,
+                None => self.of_policy(policy),
+            };
+            // The audit reports what cannot be read.
+            let manifest = branch.manifest().await.ok()?;
+            let Some(end) = ends_of(&branch.location, &manifest).await.ok()?.pop() else {
+                continue;
+            };
+
+            let note = Note::parse(&end.note).ok()?;
+            let accepted = policy.without_witnessed().check(&note).accepted().is_some();
+            if accepted || has_member_of(&branch.changes, policy) {
+                return Some(position);
+            }
+
+            // The members or the keys may have changed since the policy was written.
+            let members = policy.members().unwrap_or_default();
+            let is_member = |name: &str| members.iter().any(|member| member.name == name);
+            if note
+                .signatures
+                .iter()
+                .any(|signature| is_member(&signature.name))
+            {
+                signed_by_a_member.get_or_insert(position);
+            }
+        }
+        signed_by_a_member
     }
 
     /// Returns the branch with the newest checkpoint.
