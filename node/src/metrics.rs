@@ -11,15 +11,17 @@ use prometheus_client::registry::{Metric, Registry};
 use crate::data::store::DamageKind;
 use crate::error::ErrorCode;
 
-type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
+pub(crate) type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
 /// A counter that mirrors a total maintained elsewhere.
 type Total = Counter<u64, AtomicU64>;
 /// A gauge for each tenant.
 type GaugeByTenant = Family<[(&'static str, String); 1], Gauge>;
 /// A gauge for each actor of each tenant.
 type GaugeByActor = Family<[(&'static str, String); 2], Gauge>;
-/// A gauge for each alarm code.
-type GaugeByCode = Family<[(&'static str, &'static str); 1], Gauge>;
+/// A gauge for each value of one label.
+type GaugeBy = Family<[(&'static str, &'static str); 1], Gauge>;
+/// A counter for each tenant.
+type CounterByTenant = Family<[(&'static str, String); 1], Counter>;
 /// A counter with `N` labels.
 type CounterBy<const N: usize> = Family<[(&'static str, &'static str); N], Counter>;
 
@@ -52,12 +54,18 @@ metrics! {
     /// Labelled with the stable `code`. There is deliberately no `method` label.
     errors: CounterBy<1>, "errors", "Requests that failed, by error code";
     /// Labelled with the stable `code`.
-    alarm: GaugeByCode, "alarm", "1 while this node has the alarm with this code, otherwise 0";
+    alarm: GaugeBy, "alarm", "1 while this node has the alarm with this code, otherwise 0";
     entries: Gauge, "ledger_entries", "Entries applied on this node";
     sealed: Gauge, "ledger_sealed_entries", "Entries covered by the latest checkpoint";
     applied: Gauge, "raft_applied_index", "Index of the last Raft log entry applied on this node";
     leading: Gauge, "raft_leading", "1 if this node is the leader, otherwise 0";
     queued: Gauge, "queue_operations", "Operations waiting to be proposed";
+    /// Labelled with `port`, like the next.
+    connections: GaugeBy, "connections", "Open connections, by port (client, peer, http)";
+    connections_max: GaugeBy, "connections_max",
+        "Connections at which a port closes new ones, so that storage can still open its files";
+    open_files: Gauge, "open_files", "Files and sockets that the process has open, or 0 except on Linux";
+    resident_memory: Gauge, "resident_memory_bytes", "Resident memory of the process, or 0 except on Linux";
     disk_free: Gauge, "disk_free_bytes", "Free space on the disk of the data directory";
     log_write_longest: Gauge, "raft_log_write_longest_microseconds",
         "Longest duration of the last eight Raft log writes, including their syncs and any \
@@ -102,7 +110,8 @@ metrics! {
         "When the backup, or a share of a large one, was last verified, or 0 if that was not reported";
     backup_rehearsed: Gauge, "backup_rehearsed_timestamp_seconds",
         "When the backup was last restored on trial, or a share of a large one was verified instead, or 0 if that was not reported";
-    /// Labelled with `tenant`, like the next two.
+    /// Labelled with `tenant`, like the next three.
+    tenant_requests: CounterByTenant, "tenant_requests", "Authenticated requests that this node got from a tenant";
     tenant_entries: GaugeByTenant, "tenant_entries", "Entries of a tenant, once the node counts usage";
     tenant_used: GaugeByTenant, "tenant_used_bytes",
         "Bytes of entries, contents and outputs that a tenant has written";
@@ -209,6 +218,12 @@ needs the right `metrics` or `operate`. See [Monitoring](../operate/monitoring.m
             family
                 .get_or_create(&[("tenant", "acme".to_owned())])
                 .set(1);
+        }
+
+        let tenant = [("tenant", "acme".to_owned())];
+        metrics.tenant_requests.get_or_create(&tenant).inc();
+        for family in [&metrics.connections, &metrics.connections_max] {
+            family.get_or_create(&[("port", "client")]).set(1);
         }
 
         let labels = [("tenant", String::new()), ("actor", String::new())];

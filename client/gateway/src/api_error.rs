@@ -99,7 +99,7 @@ error_codes! {
     /// cluster cannot confirm the caller's token.
     AuditUnavailable = "audit_unavailable", SERVICE_UNAVAILABLE,
         "Retry. If it persists, check the cluster and the journal's disk.";
-    /// The gateway is already handling `max_in_flight` calls, or holds `max_buffered_bytes` of
+    /// The gateway is already handling `max_in_flight` calls, or the caller's share of them, or holds `max_buffered_bytes` of
     /// request bodies.
     TooManyCalls = "too_many_calls", SERVICE_UNAVAILABLE,
         "Retry, or raise the limit.";

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::shares::Share;
+
 /// A request up to this size is an ordinary one.
 const ORDINARY_BYTES_MAX: usize = 1 << 20;
 /// A body up to this size is parsed in a few milliseconds, whatever it holds.
@@ -13,6 +15,22 @@ const INLINE_BYTES_MAX: usize = 256 << 10;
 /// Returns the most memory that parsing one request may take.
 pub(crate) fn parse_bytes_max(max_body_bytes: usize) -> usize {
     max_body_bytes.saturating_mul(8).max(256 << 20)
+}
+
+/// Counts a call against `max_in_flight` until it is dropped.
+pub(crate) struct CallPermit {
+    _permit: OwnedSemaphorePermit,
+    _share: Option<Share>,
+}
+
+impl CallPermit {
+    /// The gateway's own calls have no share.
+    pub(crate) fn new(permit: OwnedSemaphorePermit, share: Option<Share>) -> Self {
+        Self {
+            _permit: permit,
+            _share: share,
+        }
+    }
 }
 
 /// A number of bytes, and an eighth more that only ordinary requests can take. So large requests

@@ -9,14 +9,14 @@ use candor_client::internal::{Followed, Given, following};
 use candor_client::{Caller, Client, Config, ConfigError, Error};
 use candor_journal::JournalOptions;
 use candor_macros::compiled_once;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use crate::ancestry::Ancestry;
 use crate::api_error::{ApiError, ErrorCode};
 use crate::auth::{Authenticator, require_listed};
 use crate::cache::Cache;
-use crate::capacity::{Budget, Workers, parse_bytes_max};
+use crate::capacity::{Budget, CallPermit, Workers, parse_bytes_max};
 use crate::config::{AuthSettings, Settings, grace_s};
 use crate::conversation::{Linker, ReferenceResolver};
 use crate::copies::CopyResolver;
@@ -25,6 +25,7 @@ use crate::journal::{Journal, PendingRecord, Recorder};
 use crate::metrics::Metrics;
 use crate::providers::Api;
 use crate::route::ActiveRoute;
+use crate::shares::Shares;
 use crate::trace::TraceIndex;
 
 /// An error that prevents the gateway from starting or serving.
@@ -80,6 +81,10 @@ pub(crate) struct Gateway {
     pub(crate) metrics: Arc<Metrics>,
     /// One permit for each call that may be in flight.
     pub(crate) permits: Arc<Semaphore>,
+    /// Each caller's part of those.
+    call_shares: Arc<Shares>,
+    /// Each caller's part of `buffer`, for bodies that are still arriving.
+    pub(crate) upload_shares: Arc<Shares>,
     /// One permit for each byte of a request body that may be in memory.
     pub(crate) buffer: Arc<Budget>,
     /// The memory for what those bodies are parsed into.
@@ -147,6 +152,8 @@ impl Gateway {
             ancestry: Arc::default(),
             metrics: Arc::default(),
             permits: Arc::new(Semaphore::new(config.max_in_flight)),
+            call_shares: Shares::new(config.max_in_flight),
+            upload_shares: Shares::new(buffer),
             buffer: Arc::new(Budget::new(buffer)),
             parsing: Arc::new(Budget::new(parsing)),
             workers: Arc::new(Workers::new()),
@@ -245,15 +252,28 @@ impl Gateway {
         Ok((caller, client))
     }
 
-    /// Counts a call as in flight, unless too many are.
-    pub(crate) fn take_permit(&self, api: Api) -> Result<OwnedSemaphorePermit, ApiError> {
-        Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
+    /// Counts a call as in flight, unless too many are, in all or of this caller. Call it once the
+    /// body has arrived, so that a slow upload holds no place.
+    pub(crate) fn take_permit(
+        &self,
+        api: Api,
+        caller: Option<&str>,
+    ) -> Result<CallPermit, ApiError> {
+        let refusal = |what: &str| {
             let limit = self.config.max_in_flight;
             let message = format!(
-                "the limit of {limit} concurrent calls (`max_in_flight`) is reached: retry later"
+                "{what} of {limit} concurrent calls (`max_in_flight`) is reached: retry later"
             );
             ApiError::new(api, ErrorCode::TooManyCalls, message)
-        })
+        };
+
+        let permit = Arc::clone(&self.permits).try_acquire_owned();
+        let permit = permit.map_err(|_| refusal("the limit"))?;
+        let mut share = self.call_shares.start(caller);
+        if !share.grow(1) {
+            return Err(refusal("this caller's share"));
+        }
+        Ok(CallPermit::new(permit, Some(share)))
     }
 
     /// Flushes the records of other programs to the journal, and counts them under `source`.

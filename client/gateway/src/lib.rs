@@ -55,6 +55,7 @@ mod route;
 mod router;
 mod semantic;
 mod server;
+mod shares;
 mod trace;
 mod validation;
 mod web_page;

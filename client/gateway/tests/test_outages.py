@@ -9,6 +9,7 @@ import os
 import re
 import resource
 import signal
+import socket
 import subprocess
 import sys
 import threading
@@ -171,6 +172,12 @@ class Outages(unittest.TestCase):
         other = self.start("max_in_flight = 1\n" + route("main", self.upstream.url))
         request = {"model": "small", "messages": [{"role": "user", "content": "be slow"}]}
         responses: list[httpx.Response] = []
+
+        # An upload that never ends holds no place.
+        upload = socket.create_connection(("127.0.0.1", httpx.URL(other.url).port))
+        self.addCleanup(upload.close)
+        head = "POST /v1/chat/completions HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-length: 9\r\n"
+        upload.sendall(f"{head}\r\n{{".encode())
 
         def call() -> None:
             url = f"{other.url}/chat/completions"

@@ -15,6 +15,8 @@ use tokio::time::Sleep;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
+use crate::api::connection_limit::Slot;
+
 /// How long calls may continue after the node starts draining.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
@@ -36,12 +38,13 @@ impl ConnectionCloser {
     }
 
     /// Wraps a connection so that this closer can close it.
-    pub(crate) fn wrap<S>(&self, stream: S) -> Closable<S> {
+    pub(super) fn wrap<S>(&self, stream: S, slot: Slot) -> Closable<S> {
         let closed = Box::pin(self.close.clone().cancelled_owned());
         Closable {
             stream,
             closed,
             preface: None,
+            _slot: slot,
         }
     }
 
@@ -71,6 +74,7 @@ pub struct Closable<S> {
     closed: Pin<Box<WaitForCancellationFutureOwned>>,
     /// The number of bytes that must still arrive, and their deadline.
     preface: Option<(usize, Pin<Box<Sleep>>)>,
+    _slot: Slot,
 }
 
 impl<S> Closable<S> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use candor_proto::tls::{Listener as Port, Stream as MaybeTlsStream, Tls};
 use futures::stream::{BoxStream, StreamExt as _};
 
+use crate::api::connection_limit::{ConnectionLimit, Slot};
 use crate::api::drain::{Closable, ConnectionCloser};
 use crate::env::Listener;
 
@@ -32,24 +33,33 @@ pub(super) fn incoming<L: Listener>(
     port: Port,
     tls: Option<Arc<Tls>>,
     closer: &ConnectionCloser,
+    limit: ConnectionLimit,
 ) -> Incoming<L::Stream> {
     let closer = closer.clone();
-    accepted(listener)
-        .map(move |(stream, from)| secure(stream, from, port, tls.clone()))
+    accepted(listener, limit)
+        .map(move |(stream, from, slot)| {
+            let secured = secure(stream, from, port, tls.clone());
+            async move { Some((secured.await?, slot)) }
+        })
         // Run handshakes concurrently, so that a stalled one does not block the others.
         .buffer_unordered(HANDSHAKES_MAX)
         .filter_map(|secured| async { secured })
-        .map(move |stream| Ok(closer.wrap(stream).with_deadline(HEADER_TIMEOUT)))
+        .map(move |(stream, slot)| Ok(closer.wrap(stream, slot).with_deadline(HEADER_TIMEOUT)))
         .boxed()
 }
 
 fn accepted<L: Listener>(
     listener: L,
-) -> impl futures::Stream<Item = (L::Stream, std::net::SocketAddr)> + Send + use<L> {
-    futures::stream::unfold(listener, |mut listener| async move {
+    limit: ConnectionLimit,
+) -> impl futures::Stream<Item = (L::Stream, std::net::SocketAddr, Slot)> + Send + use<L> {
+    futures::stream::unfold((listener, limit), |(mut listener, mut limit)| async move {
         loop {
             match listener.accept().await {
-                Ok(accepted) => return Some((accepted, listener)),
+                Ok((stream, from)) => {
+                    if let Some(slot) = limit.admit() {
+                        return Some(((stream, from, slot), (listener, limit)));
+                    }
+                }
                 Err(error) => {
                     tracing::warn!(problem = %error, "cannot accept a connection");
                     tokio::time::sleep(ACCEPT_RETRY_DELAY).await;

@@ -1,6 +1,7 @@
 //! The gRPC and HTTP servers, with authentication and authorization.
 
 pub mod access;
+mod connection_limit;
 mod decode_cost;
 pub(crate) mod directory;
 pub mod drain;

@@ -27,6 +27,7 @@ use tokio::sync::watch;
 use tonic::service::Routes;
 use tonic::transport::Server;
 
+use crate::api::connection_limit::ConnectionLimit;
 use crate::api::decode_cost::Schema;
 use crate::api::drain::ConnectionCloser;
 pub use crate::api::drain::wait_for_stop;
@@ -165,11 +166,14 @@ pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Ve
     let http_closer = ConnectionCloser::new(stopping.clone());
 
     let http_api = Arc::clone(api);
-    let tls = || api.cluster.own.tls.clone();
-    let from_clients = incoming(listeners.client, Listener::Clients, tls(), &client_closer)
+    let accept = |listener, port, closer| {
+        let limit = ConnectionLimit::new(port, env.open_files_max(), &api.cluster.metrics);
+        incoming(listener, port, api.cluster.own.tls.clone(), closer, limit)
+    };
+    let from_clients = accept(listeners.client, Listener::Clients, &client_closer)
         .map(|stream| stream.map(CoalescingStream::server));
-    let from_peers = incoming(listeners.peer, Listener::Peers, tls(), &peer_closer);
-    let from_http = incoming(listeners.http, Listener::Http, tls(), &http_closer);
+    let from_peers = accept(listeners.peer, Listener::Peers, &peer_closer);
+    let from_http = accept(listeners.http, Listener::Http, &http_closer);
 
     vec![
         env.spawn("grpc", async move {

@@ -83,6 +83,17 @@ pub trait Env: Clone + Send + Sync + 'static {
         None
     }
 
+    /// Returns the number of files and sockets that the process may have open, if that is limited.
+    fn open_files_max(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns the number of open files and sockets, and the resident memory in bytes, if the system
+    /// reports them.
+    fn process_usage(&self) -> Option<(u64, u64)> {
+        None
+    }
+
     /// Fills the buffer with cryptographically secure random bytes.
     fn fill_random(&self, buf: &mut [u8]);
 

@@ -89,6 +89,27 @@ impl Env for RealEnv {
         Duration::try_from_secs_f64(seconds).ok()
     }
 
+    fn open_files_max(&self) -> Option<u64> {
+        use rustix::process::{Resource, getrlimit, setrlimit};
+
+        // The soft limit is often 1,024, for the sake of programs that call `select`.
+        let mut limit = getrlimit(Resource::Nofile);
+        limit.current = limit.maximum;
+        let _ = setrlimit(Resource::Nofile, limit);
+        getrlimit(Resource::Nofile).current
+    }
+
+    fn process_usage(&self) -> Option<(u64, u64)> {
+        // Only Linux has these files.
+        let files = fs::read_dir("/proc/self/fd").ok()?.count();
+        let status = fs::read_to_string("/proc/self/status").ok()?;
+        let resident = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmRSS:"))?;
+        let kibibytes: u64 = resident.split_ascii_whitespace().next()?.parse().ok()?;
+        Some((files.try_into().ok()?, kibibytes << 10))
+    }
+
     fn fill_random(&self, buf: &mut [u8]) {
         SysRng
             .try_fill_bytes(buf)

@@ -44,6 +44,12 @@ const NOT_OBJECTS: &str = "expected a JSON object, an array of objects or JSON L
 #[derive(Clone)]
 pub(crate) struct Sender(pub(crate) Option<String>);
 
+impl Sender {
+    fn actor(request: &Parts) -> Option<&str> {
+        request.extensions.get::<Self>()?.0.as_deref()
+    }
+}
+
 /// The result of parsing one ingestion request.
 pub(crate) struct ParsedBatch {
     pub(crate) records: Vec<PendingRecord>,
@@ -128,7 +134,14 @@ pub(crate) async fn records(State(gateway): State<Arc<Gateway>>, request: Reques
 /// sender repeats the request, and the earlier portions are duplicates.
 async fn ingest_lines(gateway: &Gateway, request: Request) -> Result<Response, ApiError> {
     let (parts, body) = request.into_parts();
-    let body = read_body(gateway, Api::Other, &parts.headers, body).await?;
+    let body = read_body(
+        gateway,
+        Api::Other,
+        Sender::actor(&parts),
+        &parts.headers,
+        body,
+    )
+    .await?;
     let (body, encoding) = payload(&parts.headers, body, Transport::Http)?;
 
     // An invalid body leaves no record, so all of it is checked first.
@@ -177,7 +190,14 @@ async fn ingest(
     parse: impl FnOnce(&[u8]) -> Result<ParsedBatch, String>,
 ) -> Result<ParsedBatch, ApiError> {
     let (parts, body) = request.into_parts();
-    let body = read_body(gateway, Api::Other, &parts.headers, body).await?;
+    let body = read_body(
+        gateway,
+        Api::Other,
+        Sender::actor(&parts),
+        &parts.headers,
+        body,
+    )
+    .await?;
     let (body, encoding) = payload(&parts.headers, body, transport)?;
 
     let len = encoding.is_none().then_some(body.len());
@@ -219,10 +239,7 @@ fn span_batches(records: Vec<PendingRecord>) -> Vec<Vec<PendingRecord>> {
 /// Sets `gateway_caller`. Only the gateway may, so a sender's own value never stays.
 fn name_sender(records: &mut [PendingRecord], request: &Parts) {
     const FIELD: &str = "gateway_caller";
-    let sender = request
-        .extensions
-        .get()
-        .and_then(|Sender(actor)| actor.as_deref());
+    let sender = Sender::actor(request);
 
     for record in records {
         if (sender.is_some() || record.record.contains(FIELD))

@@ -7,14 +7,14 @@ use axum::http::request::Parts;
 use bytes::Bytes;
 use candor_client::{Caller, Client};
 use candor_ledger::entry::Subject;
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::idempotency::IdempotencyKeys;
 use super::problem::{Code, Problem};
 use super::rates::{Rates, Turn};
+use crate::capacity::CallPermit;
 use crate::gateway::Gateway;
 use crate::providers::Api;
-use crate::proxy::body::{discard, read_body, reserve_for_parsing};
+use crate::proxy::body::{discard, read_call_body, reserve_for_parsing};
 use crate::proxy::parse_cost;
 
 /// The largest request body. Parsed JSON takes many times its size.
@@ -30,7 +30,7 @@ pub(super) struct ApiCall {
     pub(super) parts: Parts,
     pub(super) body: Bytes,
     path: Option<RawPathParams>,
-    _permit: OwnedSemaphorePermit,
+    _permit: CallPermit,
     _turn: Option<Turn>,
 }
 
@@ -42,14 +42,7 @@ impl ApiCall {
         request: Request,
     ) -> Result<Self, Problem> {
         let (mut parts, body) = request.into_parts();
-        let admitted = gateway
-            .api_caller(&parts)
-            .await
-            .and_then(|(caller, client)| {
-                let permit = gateway.take_permit(Api::Other)?;
-                Ok((caller, client, permit))
-            });
-        let (caller, client, permit) = match admitted {
+        let (caller, client) = match gateway.api_caller(&parts).await {
             Ok(admitted) => admitted,
             Err(error) => {
                 gateway.count_rejection(error.code);
@@ -58,9 +51,9 @@ impl ApiCall {
             }
         };
 
-        let body = read_body(&gateway, Api::Other, &parts.headers, body)
-            .await
-            .inspect_err(|error| gateway.count_rejection(error.code))?;
+        let actor = Some(caller.actor.as_str());
+        let (body, permit) =
+            read_call_body(&gateway, Api::Other, actor, &parts.headers, body).await?;
         if body.len() > MAX_BODY_BYTES {
             let detail = format!("the request body exceeds the limit of {MAX_BODY_BYTES} bytes");
             return Err(Problem::new(Code::TooLarge, detail));

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::OwnedSemaphorePermit;
 
+use crate::capacity::CallPermit;
 use crate::trace::ParentSpan;
 
 /// The facts that a transport has about the messages of one request or line.
@@ -23,7 +23,7 @@ pub(super) struct Context {
 
 /// Counts a request against `max_in_flight` and `max_buffered_bytes` until its last call ends.
 pub(super) struct RequestPermits {
-    pub(super) _in_flight: OwnedSemaphorePermit,
+    pub(super) _in_flight: CallPermit,
     /// The request body, which owns its permits for `max_buffered_bytes`.
     pub(super) body: Bytes,
 }

@@ -15,7 +15,7 @@ use candor_runtime::client::builder_for;
 use parking_lot::Mutex;
 use reqwest::Url;
 use serde_json::{Value, json};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use super::call::{Server, Sink};
@@ -30,7 +30,7 @@ use crate::credentials::{credentials, is_candor_token};
 use crate::gateway::Gateway;
 use crate::headers::{header_text, parse_decision, parse_persons};
 use crate::providers::{Api, CREDENTIAL_HEADERS};
-use crate::proxy::body::{read_body, reject, reserve_for_parsing};
+use crate::proxy::body::{read_call_body, reject, reserve_for_parsing};
 use crate::proxy::handler::check_headers;
 use crate::proxy::parse_cost;
 use crate::proxy::upstream::end_to_end_headers;
@@ -200,14 +200,16 @@ async fn discover(State(mcp): State<Arc<McpRoutes>>, request: Request) -> Respon
 async fn handle(State(mcp): State<Arc<McpRoutes>>, request: Request) -> Response {
     let gateway = &mcp.gateway;
     let (parts, body) = request.into_parts();
-    let (route, actor, permit) = match admit(&mcp, &parts).await {
+    let (route, actor) = match admit(&mcp, &parts).await {
         Ok(admission) => admission,
         Err(api_error) => return reject(gateway, &parts.headers, body, api_error).await,
     };
-    let body = read_body(gateway, Api::Other, &parts.headers, body).await;
-    let body = match body
-        .and_then(|body| reserve_for_parsing(gateway, Api::Other, body, parse_cost::of_json))
-    {
+    let read = read_call_body(gateway, Api::Other, actor.as_deref(), &parts.headers, body);
+    let (body, permit) = match read.await {
+        Ok(read) => read,
+        Err(api_error) => return api_error.into_response(),
+    };
+    let body = match reserve_for_parsing(gateway, Api::Other, body, parse_cost::of_json) {
         Ok(body) => body,
         Err(api_error) => {
             gateway.count_rejection(api_error.code);
@@ -233,11 +235,11 @@ async fn handle(State(mcp): State<Arc<McpRoutes>>, request: Request) -> Response
     })
 }
 
-/// Runs the checks that need no body, and takes a concurrency permit.
+/// Runs the checks that need no body. Returns the route and the caller.
 async fn admit(
     mcp: &McpRoutes,
     parts: &Parts,
-) -> Result<(Arc<McpRoute>, Option<String>, OwnedSemaphorePermit), ApiError> {
+) -> Result<(Arc<McpRoute>, Option<String>), ApiError> {
     let gateway = &mcp.gateway;
     let error = |code, message: &str| ApiError::new(Api::Other, code, message);
     let route = mcp.route_at(parts.uri.path());
@@ -261,14 +263,7 @@ async fn admit(
 
     web_page::refuse_remote_origin(Api::Other, actor.as_deref(), &parts.headers, "call tools")?;
     check_headers(Api::Other, &parts.headers)?;
-
-    let permit = Arc::clone(&gateway.permits)
-        .try_acquire_owned()
-        .map_err(|_| {
-            let message = "the limit of concurrent calls (`max_in_flight`) is reached: retry later";
-            error(ErrorCode::TooManyCalls, message)
-        })?;
-    Ok((Arc::clone(route), actor, permit))
+    Ok((Arc::clone(route), actor))
 }
 
 impl AdmittedRequest {

@@ -11,7 +11,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio_stream::StreamExt as _;
 
 use crate::api_error::{ApiError, ErrorCode};
-use crate::capacity::parse_bytes_max;
+use crate::capacity::{CallPermit, parse_bytes_max};
 use crate::gateway::Gateway;
 use crate::providers::Api;
 use crate::proxy::encoding::Encoding;
@@ -55,10 +55,24 @@ impl AsRef<[u8]> for Reserved {
     }
 }
 
+/// Like [`read_body`], and then counts the call as in flight. An error counts as a rejection.
+pub(crate) async fn read_call_body(
+    gateway: &Gateway,
+    api: Api,
+    caller: Option<&str>,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<(Bytes, CallPermit), ApiError> {
+    let body = read_body(gateway, api, caller, headers, body).await;
+    body.and_then(|body| Ok((body, gateway.take_permit(api, caller)?)))
+        .inspect_err(|api_error| gateway.count_rejection(api_error.code))
+}
+
 /// Reads a request body, enforcing the limits on header size, body size and memory.
 pub(crate) async fn read_body(
     gateway: &Gateway,
     api: Api,
+    caller: Option<&str>,
     headers: &HeaderMap,
     body: Body,
 ) -> Result<Bytes, ApiError> {
@@ -72,6 +86,7 @@ pub(crate) async fn read_body(
 
     let mut chunks = body.into_data_stream();
     let mut buffered = Buffered::default();
+    let mut share = gateway.upload_shares.start(caller);
     loop {
         let chunk = match tokio::time::timeout(CHUNK_TIMEOUT, chunks.next()).await {
             Ok(None) => return Ok(Bytes::from_owner(buffered)),
@@ -83,8 +98,13 @@ pub(crate) async fn read_body(
             ApiError::new(api, ErrorCode::RequestInterrupted, message)
         })?;
 
-        if let Err(api_error) = buffered.push(gateway, api, &chunk) {
-            drop(buffered);
+        let pushed = if share.grow(chunk.len()) {
+            buffered.push(gateway, api, &chunk)
+        } else {
+            Err(memory_is_full(api))
+        };
+        if let Err(api_error) = pushed {
+            drop((buffered, share));
             // Without headers, because a client that sent `Expect` is already sending its body.
             discard(&HeaderMap::new(), Body::from_stream(chunks)).await;
             return Err(api_error);

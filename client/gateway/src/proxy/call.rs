@@ -14,11 +14,11 @@ use candor_records::record::schema;
 use candor_records::record::usage::TokenUsage;
 use candor_runtime::now;
 use serde_json::{Map, Value, json};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 use crate::api_error::ApiError;
 use crate::cache::{CacheSlot, age};
+use crate::capacity::CallPermit;
 use crate::config::CacheSessions;
 use crate::credentials::{credentials, is_candor_token};
 use crate::gateway::Gateway;
@@ -45,7 +45,7 @@ pub(super) struct Admission {
     /// The authenticated caller, if the gateway authenticates callers.
     pub(super) actor: Option<String>,
     pub(super) semantic_role: Option<SemanticRole>,
-    pub(super) permit: OwnedSemaphorePermit,
+    pub(super) permit: CallPermit,
 }
 
 /// The purpose of a call that the semantic cache makes itself.
@@ -93,7 +93,7 @@ pub(super) struct Call {
     /// Cancelled if the caller disconnects before it gets the response headers.
     disconnected: CancellationToken,
     /// Counts this call against `max_in_flight` until it is dropped.
-    _permit: OwnedSemaphorePermit,
+    _permit: CallPermit,
 }
 
 /// The cache's part in a call, as reported in `x-candor-cache`.

@@ -17,7 +17,7 @@ use crate::config::Recording;
 use crate::gateway::Gateway;
 use crate::headers::parse_decision;
 use crate::providers::Api;
-use crate::proxy::body::{CompressedBody, decompress, read_body, reject, reserve_for_parsing};
+use crate::proxy::body::{CompressedBody, decompress, read_call_body, reject, reserve_for_parsing};
 use crate::proxy::call::{Admission, Call};
 use crate::proxy::contents::fit_with;
 use crate::proxy::lookup::look_up;
@@ -30,17 +30,24 @@ use crate::web_page;
 /// caller disconnects, which drops this future.
 pub(crate) async fn handle(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
     let (parts, body) = request.into_parts();
-    let admission = match admit(&gateway, &parts).await {
-        Ok(admission) => admission,
+    let (route, path) = gateway.route(parts.uri.path());
+    let api = Api::detect(&parts.method, path, &parts.headers);
+    let (route, actor) = match admit(&gateway, &parts, api, route, path).await {
+        Ok(admitted) => admitted,
         Err(api_error) => return reject(&gateway, &parts.headers, body, api_error).await,
     };
-    let api = admission.api;
-    let body = match read_body(&gateway, api, &parts.headers, body).await {
-        Ok(body) => body,
-        Err(api_error) => {
-            gateway.count_rejection(api_error.code);
-            return api_error.into_response();
-        }
+    let read = read_call_body(&gateway, api, actor.as_deref(), &parts.headers, body);
+    let (body, permit) = match read.await {
+        Ok(read) => read,
+        Err(api_error) => return api_error.into_response(),
+    };
+    let admission = Admission {
+        route,
+        path: path.to_owned(),
+        api,
+        actor,
+        semantic_role: None,
+        permit,
     };
 
     // If the caller disconnects, dropping the guard tells the task.
@@ -123,11 +130,14 @@ fn content_encoding(headers: &HeaderMap) -> Option<HeaderValue> {
     HeaderValue::from_bytes(&lines.join(&b',')).ok()
 }
 
-/// Runs the checks that need no body, and takes a concurrency permit.
-async fn admit(gateway: &Gateway, parts: &Parts) -> Result<Admission, ApiError> {
-    let (route, path) = gateway.route(parts.uri.path());
-    let api = Api::detect(&parts.method, path, &parts.headers);
-
+/// Runs the checks that need no body. Returns the route and the caller.
+async fn admit(
+    gateway: &Gateway,
+    parts: &Parts,
+    api: Api,
+    route: Option<&Arc<ActiveRoute>>,
+    path: &str,
+) -> Result<(Arc<ActiveRoute>, Option<String>), ApiError> {
     // Authorization comes first, so that a stranger cannot learn which routes exist.
     let route_callers = route.and_then(|route| route.settings.callers.as_deref());
     let actor = gateway
@@ -144,15 +154,7 @@ async fn admit(gateway: &Gateway, parts: &Parts) -> Result<Admission, ApiError> 
 
     check_path(api, route, &parts.method, path)?;
     check_headers(api, &parts.headers)?;
-    let permit = gateway.take_permit(api)?;
-    Ok(Admission {
-        route: Arc::clone(route),
-        path: path.to_owned(),
-        api,
-        actor,
-        semantic_role: None,
-        permit,
-    })
+    Ok((Arc::clone(route), actor))
 }
 
 fn check_path(api: Api, route: &ActiveRoute, method: &Method, path: &str) -> Result<(), ApiError> {

@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::capacity::CallPermit;
 use crate::followup::{FollowUp, ModelResponse};
 use crate::gateway::Gateway;
 use crate::headers::set_persons;
@@ -144,16 +145,14 @@ impl InternalCaller<'_> {
         set_persons(headers, persons);
 
         let api = Api::detect(&request.method, &path, &request.headers);
+        let permit = Arc::clone(&self.gateway.permits).acquire_owned().await;
         let admission = Admission {
             route,
             path,
             api,
             actor: self.actor.clone(),
             semantic_role: Some(role),
-            permit: Arc::clone(&self.gateway.permits)
-                .acquire_owned()
-                .await
-                .ok()?,
+            permit: CallPermit::new(permit.ok()?, None),
         };
         let call = Call::new(
             self.gateway,

@@ -10,8 +10,10 @@ use candor_macros::compiled_once;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
+use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -88,24 +90,46 @@ async fn serve_until(
     let tls = tls.map(Arc::new);
     let connections = TaskTracker::new();
 
+    let places = Arc::new(Semaphore::new(connections_max()));
     loop {
-        let stream = tokio::select! {
-            stream = accept(&listener) => stream,
-            () = stopping.cancelled() => break,
+        let next = async {
+            (
+                Arc::clone(&places).acquire_owned().await,
+                accept(&listener).await,
+            )
         };
-        let stopping = stopping.child_token();
-        connections.spawn(serve_connection(
+        let Some((place, stream)) = stopping.run_until_cancelled(next).await else {
+            break;
+        };
+        let serving = serve_connection(
             stream,
             tls.clone(),
             app.clone(),
             protocols,
-            stopping,
-        ));
+            stopping.child_token(),
+        );
+        connections.spawn(async move {
+            serving.await;
+            drop(place);
+        });
     }
 
     drop(listener);
     connections.close();
     let _ = tokio::time::timeout(SHUTDOWN_GRACE, connections.wait()).await;
+}
+
+/// Leaves two thirds of the descriptors to files, and to the connections that requests open in turn.
+fn connections_max() -> usize {
+    // The soft limit is often 1,024, for the sake of programs that call `select`.
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    let _ = setrlimit(Resource::Nofile, limit);
+
+    let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    usize::try_from(files / 3).map_or(Semaphore::MAX_PERMITS, |max| {
+        max.min(Semaphore::MAX_PERMITS)
+    })
 }
 
 /// Returns the next connection, for a server of any protocol. It waits out errors.

@@ -76,6 +76,7 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
+    use crate::api::connection_limit::ConnectionLimit;
     use crate::api::drain::ConnectionCloser;
     use crate::api::incoming::incoming;
     use crate::env::Listener;
@@ -103,7 +104,8 @@ mod tests {
     async fn is_closed(port: Port, sent: &str) -> bool {
         let (mut client, server) = tokio::io::duplex(1 << 16);
         let closer = ConnectionCloser::new(watch::channel(false).1);
-        let incoming = incoming(OneConnection(Some(server)), port, None, &closer);
+        let limit = ConnectionLimit::new(port, None, &crate::metrics::Metrics::default());
+        let incoming = incoming(OneConnection(Some(server)), port, None, &closer, limit);
         let serving = async {
             if matches!(port, Port::Http) {
                 return serve(incoming, Router::new(), pending()).await;
@@ -119,6 +121,45 @@ mod tests {
             () = serving => panic!("the server ended"),
             read = timeout(HEADER_TIMEOUT * 2, client.read_to_end(&mut response)) => read.is_ok(),
         }
+    }
+
+    struct Flood;
+
+    impl Listener for Flood {
+        type Stream = DuplexStream;
+
+        async fn accept(&mut self) -> io::Result<(DuplexStream, SocketAddr)> {
+            tokio::time::sleep(PING_INTERVAL).await;
+            Ok((tokio::io::duplex(1).0, self.local_addr()?))
+        }
+
+        fn local_addr(&self) -> io::Result<SocketAddr> {
+            Ok(([127, 0, 0, 1], 0).into())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_port_closes_new_connections_while_storage_needs_the_other_descriptors() {
+        let closer = ConnectionCloser::new(watch::channel(false).1);
+        let metrics = crate::metrics::Metrics::default();
+        let limit = ConnectionLimit::new(Port::Clients, Some(256), &metrics);
+        let mut incoming = incoming(Flood, Port::Clients, None, &closer, limit);
+
+        let mut open = Vec::new();
+        while open.len() < 256
+            && let Ok(connection) = timeout(HEADER_TIMEOUT, incoming.next()).await
+        {
+            open.push(connection);
+        }
+        assert_eq!(open.len(), 48);
+        assert!(
+            metrics
+                .text()
+                .contains("candor_connections{port=\"client\"} 48\n")
+        );
+
+        open.pop();
+        assert!(timeout(HEADER_TIMEOUT, incoming.next()).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]

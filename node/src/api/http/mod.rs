@@ -64,6 +64,10 @@ async fn metrics<E: Env>(
     }
 
     api.update_token_metrics();
+    if let Some((files, memory)) = api.cluster.env.process_usage() {
+        api.cluster.metrics.open_files.set(files);
+        api.cluster.metrics.resident_memory.set(memory);
+    }
     let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     (
         [(header::CONTENT_TYPE, content_type)],
