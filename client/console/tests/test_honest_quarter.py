@@ -3,6 +3,8 @@
 `support.py` describes the set-up. All data is synthetic.
 """
 
+# Slow: it repeats in a browser what `honest_year` and the tests of the pages cover.
+
 import itertools
 import json
 import re

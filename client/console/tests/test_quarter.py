@@ -4,6 +4,7 @@ It needs the same cluster, programs and browser as `test_pages.py`. `$PROVIDER` 
 whose `node_modules` has `oidc-provider`.
 """
 
+# Slow: it needs the machine to itself.
 # Runs alone: on an overloaded machine, a webhook can get a finding twice.
 
 from __future__ import annotations

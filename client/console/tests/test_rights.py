@@ -3,6 +3,8 @@
 `support.py` describes the set-up.
 """
 
+# Slow: it tries every page with every tick, which takes three minutes.
+
 import functools
 import re
 import unittest

@@ -6,6 +6,8 @@ returns words, and a method with the prefix `ask_` checks another kind of answer
 `SEEDS=1-200` runs more of them.
 """
 
+# Slow: its seeds take three minutes.
+
 import csv
 import json
 import os

@@ -3,6 +3,8 @@
 `$SEED` chooses other traffic. `$CANDOR_GATEWAY` records it with the program of an earlier release.
 """
 
+# Slow: its traffic takes two minutes.
+
 import json
 import os
 import random

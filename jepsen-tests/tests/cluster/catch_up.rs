@@ -18,6 +18,10 @@ const FORGER: u64 = 1;
 const CHANGED: usize = 5;
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn an_absent_and_a_new_node_catch_up_despite_killed_leaders_and_a_forging_peer() {
     let started = Instant::now();
     let mut cluster = Setup::new(env!("CARGO_BIN_EXE_candor-jepsen"))

@@ -263,6 +263,10 @@ async fn a_seal_that_waits_for_members_who_are_gone_comes_when_they_are_removed(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn a_wiped_cloned_or_rolled_back_node_is_refused_under_its_old_id() {
     let mut cluster = new_cluster().await;
     let client = patient_client(&cluster, 1);

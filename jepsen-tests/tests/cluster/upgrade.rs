@@ -9,6 +9,10 @@ use candor_jepsen::harness::Setup;
 use super::common::PROGRAM;
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn clients_keep_working_during_a_rolling_upgrade() {
     let setup = Setup::new(PROGRAM).raft(RAFT_SETTINGS);
     let mut cluster = setup.bootstrap().await.unwrap();

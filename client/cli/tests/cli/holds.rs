@@ -282,6 +282,10 @@ async fn a_restore_does_not_repeat_an_erasure_under_a_hold_that_it_does_not_see_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn held_outputs_that_are_no_longer_served_survive_the_replacement_of_all_nodes() {
     let mut cluster = setup()
         .raft("purge_bytes = 65536")

@@ -70,6 +70,10 @@ const COMMANDS: &str = "
 ";
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn files_are_read_regardless_of_editor_changes_or_the_error_names_the_cause() {
     let cluster = single_node().bootstrap().await.unwrap();
     let root = cluster.root();

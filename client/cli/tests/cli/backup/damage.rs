@@ -103,6 +103,10 @@ async fn any_damaged_file_is_named_by_a_verification_and_repaired_by_the_next_ru
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn a_run_that_is_killed_at_any_write_leaves_a_backup_that_the_next_completes() {
     let cluster = cluster_after_two_runs().await;
     let root = cluster.root();

@@ -136,6 +136,10 @@ fn store(network: &Network, end: &Arc<AtomicBool>) -> thread::JoinHandle<Vec<u32
 }
 
 #[test]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 fn the_documented_cluster_survives_a_lost_host_and_scales_to_five_nodes_and_back() {
     let documented = |line: &'static str| {
         let mut commands = MEMBERS

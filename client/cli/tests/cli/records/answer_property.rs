@@ -52,7 +52,8 @@ struct Trial {
 async fn a_revoked_answer_is_served_to_nobody_and_all_its_recipients_are_listed() {
     let seeds = match std::env::var("CANDOR_SEED") {
         Ok(seed) => vec![seed.parse().unwrap()],
-        Err(_) => vec![1, 2],
+        Err(_) if cfg!(feature = "slow-tests") => vec![1, 2],
+        Err(_) => vec![1],
     };
 
     for seed in seeds {

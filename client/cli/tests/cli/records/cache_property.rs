@@ -83,7 +83,8 @@ struct Trial {
 async fn no_barred_answer_is_served_and_no_unrelated_one_is_lost() {
     let seeds = match std::env::var("CANDOR_SEED") {
         Ok(seed) => vec![seed.parse().unwrap()],
-        Err(_) => vec![1, 2],
+        Err(_) if cfg!(feature = "slow-tests") => vec![1, 2],
+        Err(_) => vec![1],
     };
 
     for seed in seeds {

@@ -263,6 +263,10 @@ async fn recover(cluster: &mut Cluster, services: &Services) -> Micros {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn a_lost_site_keeps_its_erasures_revocations_holds_witness_and_evidence() {
     let setup = Setup::new(env!("CARGO_BIN_EXE_candor"))
         .principal("ops", "backup", &[Right::Backup])

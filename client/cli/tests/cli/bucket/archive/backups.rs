@@ -45,6 +45,10 @@ fn copy_as_rewritten_and_cut(archive: &Path, copy: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn an_erasure_removes_every_version_or_fails_the_run_while_a_lock_forbids_it() {
     if is_waived("minio") {
         return;
