@@ -25,6 +25,7 @@ from workloads.hits import Hits
 from workloads.imports import measure_imports
 from workloads.processes import Figures, run
 from workloads.quarter import Quarter
+from workloads.regions import measure_regions
 
 
 class Bench:
@@ -77,6 +78,10 @@ class Bench:
         options = self.options
         return measure_imports(self.programs, self.folder, options.base_port, options.rows)
 
+    def regions(self) -> Figures:
+        options = self.options
+        return measure_regions(self.programs, self.folder, options.base_port, options.clients)
+
     def hit(self) -> Figures:
         hits = Hits(self.programs, self.folder, self.options.base_port)
         return hits.figures(self.options.chat_seconds, self.options.litellm)
@@ -113,6 +118,7 @@ PARTS: dict[str, Callable[[Bench], Figures]] = {
     "quarter": Bench.quarter,
     "import": Bench.imports,
     "etcd": Bench.etcd,
+    "regions": Bench.regions,
 }
 
 
@@ -173,7 +179,7 @@ def parse_arguments() -> argparse.Namespace:
     programs = ["candor"]
     if parts & {"search", "quarter"}:
         programs.append("candor-console")
-    if "etcd" in parts:
+    if parts & {"etcd", "regions"}:
         programs.append("candor-jepsen")
     for directory in filter(None, [options.programs, options.baseline]):
         for program in programs:
