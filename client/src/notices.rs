@@ -6,7 +6,7 @@ use candor_macros::compiled_once;
 use candor_proto::access_v1::GetCallerRequest;
 use candor_proto::header;
 use candor_proto::internal::backup_state::{BackupState, read_text};
-use candor_proto::internal::{CLOCK_DOUBT, SILENT_NODES};
+use candor_proto::internal::{CLOCK_DOUBT, HISTORY, SILENT_NODES};
 use tonic::Response;
 use tonic::metadata::MetadataMap;
 
@@ -19,6 +19,7 @@ pub(crate) struct Notices {
     pub(crate) clock_doubt: Option<String>,
     pub(crate) silent_nodes: Vec<u64>,
     pub(crate) backup: BackupState,
+    pub(crate) history: Option<String>,
     pub(crate) backup_created: Option<Micros>,
 }
 
@@ -41,11 +42,15 @@ impl Notices {
         let silent = silent.unwrap_or_default().split(',');
         let created = headers.get(header::BACKUP_CREATED);
         let seconds = created.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+        let history = headers.get(HISTORY).and_then(|value| value.to_str().ok());
         Self {
             backup_created: seconds.map(|seconds| Micros(seconds.saturating_mul(1_000_000))),
             clock_doubt: read_text(headers, CLOCK_DOUBT),
             silent_nodes: silent.filter_map(|node| node.parse().ok()).collect(),
             backup: BackupState::read(headers),
+            history: history
+                .filter(|text| hex::decode(text).is_ok())
+                .map(str::to_owned),
         }
     }
 }

@@ -657,7 +657,7 @@ impl<E: Env> RunningNode<E> {
             token_files: TokenFiles::default(),
             seal_watch: SealWatch::default(),
             start_check: StartCheck::load(env.disk()),
-            backup: parking_lot::Mutex::default(),
+            backup: crate::api::grpc::BackupWatch::load(env.disk(), env.monotonic()),
             gateways: Gateways::default(),
             rounds: watch::Sender::default(),
             readiness: self.readiness.clone(),

@@ -30,6 +30,8 @@ alarm_codes! {
     ArchiveDamaged = "ARCHIVE_DAMAGED";
     /// The last access to the archive failed.
     ArchiveUnavailable = "ARCHIVE_UNAVAILABLE";
+    /// The continuous backup has stopped reporting to this node.
+    BackupSilent = "BACKUP_SILENT";
     /// The node is fetching entries that it missed, or is far behind the others.
     CatchingUp = "CATCHING_UP";
     /// The node's certificate has expired.

@@ -155,7 +155,12 @@ fn print_status(folder: &Path, output: Output) -> anyhow::Result<ExitCode> {
         .iter()
         .map(|(call, start)| json!({ "call": call, "began": start }))
         .collect();
-    let fields = json!({ "without_outcome": listed, "waiting_for_the_ledger": backlog.waiting });
+    let kept = Journal::kept_files(folder);
+    let fields = json!({
+        "without_outcome": listed,
+        "waiting_for_the_ledger": backlog.waiting,
+        "files_waiting_for_the_backup": kept,
+    });
 
     output.print(fields, || {
         let mut text = Lines::default();
@@ -179,6 +184,11 @@ fn print_status(folder: &Path, output: Output) -> anyhow::Result<ExitCode> {
             open_calls.len(),
             backlog.waiting
         ));
+        if kept > 0 {
+            text.push(format_args!(
+                "{kept} files of recorded calls are kept until the backup has them"
+            ));
+        }
         text.into_text()
     })
 }

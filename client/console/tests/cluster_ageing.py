@@ -6,17 +6,20 @@
 from __future__ import annotations
 
 import contextlib
+import http.server
 import json
 import os
 import shutil
 import signal
 import subprocess
+import threading
 import unittest
+import urllib.request
 from dataclasses import dataclass, field
 from unittest import mock
 
 import candor
-from support import CANDOR, CONSOLE, free_port, use_directories
+from support import CANDOR, CONSOLE, free_port, use_directories, wait_for
 from test_ageing import (
     BUCKET_SEEDS,
     EXTRA_STEPS,
@@ -44,6 +47,29 @@ ACTORS = {
 }
 
 
+GATEWAY = """
+listen = "127.0.0.1:{port}"
+client = "gateway-client.toml"
+folder = "journal"
+routes = [{{ name = "default", upstream = "http://127.0.0.1:{provider}/v1" }}]
+"""
+
+
+class Provider(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.rfile.read(int(self.headers["content-length"]))
+        message = {"role": "assistant", "content": "yes"}
+        body = json.dumps({"choices": [{"message": message, "finish_reason": "stop"}]}).encode()
+        self.send_response(200)
+        self.send_header("content-type", "application/json")
+        self.send_header("content-length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *_):
+        pass
+
+
 @dataclass
 class Site:
     """Three machines, and the files `NAME-*` by which they are reached."""
@@ -69,14 +95,18 @@ class ClusterLife(Life):
     def operate(self, line, site=None, **options):
         return self.run(f"{line} --config {(site or self.site).config('operator')}", **options)
 
-    def plan_site(self):
+    def plan_nodes(self, count):
         first = 1 + len(list(self.folder.glob("node-*.toml")))
-        site = Site(f"site-{first}", {})
-        for node in range(first, first + 3):
+        addresses = {}
+        for node in range(first, first + count):
             ports = {name: f"127.0.0.1:{free_port()}" for name in ("client", "peer", "http")}
             (self.folder / f"node-{node}.toml").write_text(NODE.format(id=node, **ports))
-            site.addresses[node] = ports["client"]
+            addresses[node] = ports["client"]
+        return addresses
 
+    def plan_site(self):
+        addresses = self.plan_nodes(3)
+        site = Site(f"site-{min(addresses)}", addresses)
         endpoints = json.dumps([f"http://{address}" for address in site.addresses.values()])
         for actor, (tenant, _) in ACTORS.items():
             text = f'endpoints = {endpoints}\ntenant = "{tenant}"\ntoken_file = "{actor}.token"\n'
@@ -126,7 +156,8 @@ class ClusterLife(Life):
         site = self.plan_site()
         first, *_ = site.addresses
         policy = f"{site.name}.policy"
-        shutil.copy(self.folder / f"{self.site.name}.policy", self.folder / policy)
+        for file in self.folder.glob(f"{self.site.name}.policy*"):
+            shutil.copy(file, self.folder / file.name.replace(self.site.name, site.name))
         restore = f"backup restore --from {self.location} --trust {policy}"
         said = self.run(f"{restore} --node-config node-{first}.toml {flags}")
 
@@ -143,12 +174,45 @@ class ClusterLife(Life):
         )[0]
         return [found["message"] for found in report["findings"] if found["status"] == "failed"]
 
-    def erase_by_command(self):
+    def erase_by_command(self, status=0):
         case = self.pick()
         case.state = "erased"
-        return self.run(f"erase {case.id} --reason request --approver dpo --config {self.config}")
+        line = f"erase {case.id} --reason request --approver dpo --config {self.config}"
+        return self.run(line, status=status)
+
+    def start_gateway(self):
+        """The gateway's disk outlives every site."""
+        client = (self.folder / self.config).read_text() + 'checkpoint_file = "gateway.note"\n'
+        (self.folder / "gateway-client.toml").write_text(client)
+        self.gateway_port = free_port()
+        config = GATEWAY.format(port=self.gateway_port, provider=self.provider.server_port)
+        (self.folder / "gateway.toml").write_text(config)
+        gateway = self.spawn(CANDOR, "gateway", "--config", "gateway.toml")
+        wait_for(self.gateway_port)
+        return gateway
+
+    def call(self):
+        name = f"call-{self.random.getrandbits(64):016x}"
+        body = json.dumps({"model": "m", "messages": [{"role": "user", "content": name}]})
+        headers = {"content-type": "application/json", "x-candor-decision": name}
+        url = f"http://127.0.0.1:{self.gateway_port}/v1/chat/completions"
+        with urllib.request.urlopen(urllib.request.Request(url, body.encode(), headers)):
+            self.calls.append(name)
+
+    def count_calls(self):
+        with self.open() as client:
+            return [len(list(client.find(decision=name, kind="inference"))) for name in self.calls]
+
+    def wait_for_calls(self):
+        self.wait_until(lambda: all(self.count_calls()))
 
     def begin(self):
+        self.calls = []
+        self.provider = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Provider)
+        self.cleanup.enter_context(self.provider)
+        threading.Thread(target=self.provider.serve_forever, daemon=True).start()
+        self.cleanup.callback(self.provider.shutdown)
+
         self.run("ops keys generate --origin ledger.example.net/audit --out log.key")
         for actor, (tenant, rights) in ACTORS.items():
             grant = f"--tenant {tenant} --actor {actor} --rights {rights}"
@@ -189,9 +253,9 @@ class ClusterLife(Life):
         self.record()
         self.test.assertIn("does not respond", self.operate(f"cluster transfer {node}", status=1))
 
-        said = self.erase_by_command()
+        said = self.erase_by_command(status=1)
         self.test.assertIn(f"Node {node} is down", said)
-        self.test.assertIn("The backup does not have the erasure yet", said)
+        self.test.assertIn("the continuous backup does not have it yet", said)
         self.start_node(self.site, node)
         self.wait_until_ready(node)
 
@@ -233,12 +297,61 @@ class ClusterLife(Life):
         else:
             shutil.rmtree(self.folder / "backups" / prefix)
 
-    def lose_the_site(self):
+    def lose_the_site(self, recoveries=1):
         self.record()
-        # An erasure that does not warn has reached the continuous backup.
-        self.wait_until(lambda: "does not have" not in self.erase_by_command())
-        self.cut_power(*self.site.nodes.values(), self.site.anchor)
-        self.use(self.restore()[0])
+        # A complete erasure has reached the continuous backup. The calls after it do not.
+        self.erase_by_command()
+        self.cut_power(self.site.anchor)
+        gateway = self.start_gateway()
+
+        for _ in range(recoveries):
+            self.call()
+            self.wait_for_calls()
+            self.cut_power(*self.site.nodes.values(), gateway)
+            self.use(self.restore()[0])
+            gateway = self.start_gateway()
+            self.wait_for_calls()
+
+        self.start_anchor(self.site)
+        self.wait_until(lambda: not any((self.folder / "journal/kept").iterdir()))
+        self.end(gateway)
+
+    def abandon_a_recovery(self):
+        self.lose_the_site(recoveries=2)
+
+    def miss_the_volume(self):
+        if self.bucket:
+            return
+        self.cut_power(self.site.anchor)
+        log = self.folder / "processes.log"
+        failures = log.read_text().count("is gone")
+        with self.unmounted():
+            self.start_anchor(self.site)
+            self.wait_until(lambda: log.read_text().count("is gone") > failures)
+            self.erase_by_command(status=1)
+        self.erase_by_command()
+
+    def shrink(self):
+        added = Site("added", self.plan_nodes(2))
+        for node, address in added.addresses.items():
+            self.start_node(added, node)
+            self.operate(f"cluster add {address} --timeout 90s")
+        policy = f"{self.site.name}.policy"
+        self.operate(f"cluster policy --trust {policy} --out {policy}")
+
+        leader, follower, _ = self.site.nodes
+        self.attempt(f"cluster transfer {leader} --config {self.site.config('operator')}")
+        for node, process in added.nodes.items():
+            self.operate(f"cluster remove {node} --timeout 90s")
+            self.cut_power(process)
+
+        # Clients still have the policy of the five, and two nodes sign.
+        self.cut_power(self.site.nodes[follower])
+        self.record()
+        self.start_node(self.site, follower)
+        self.wait_until_ready(follower)
+        said = self.operate(f"cluster policy --trust {policy} --out three.policy")
+        self.test.assertNotIn("recovery", said)
 
     def old_machines_return(self):
         old = self.site
@@ -329,7 +442,7 @@ class ClusterLife(Life):
         self.test.assertEqual(json.loads(state.read_text())["runs"], runs)
 
         with mock.patch.dict(os.environ, later):
-            self.erase_by_command()
+            self.erase_by_command(status=1)
             self.operate("cluster accept-clock")
         self.cut_power(console)
         self.spawn(*serve, env=later)
@@ -338,8 +451,9 @@ class ClusterLife(Life):
     def check(self):
         self.back_up(self.site)
         self.check_backup()
-        self.wait_until(lambda: not self.failures(self.site))
         self.start_anchor(self.site)
+        self.wait_until(lambda: not self.failures(self.site))
+        self.test.assertEqual(self.count_calls(), [1] * len(self.calls))
         with self.open() as client:
             self.check_cases(client)
         self.run(f"verify first.json --trust {self.site.name}.policy")
@@ -350,7 +464,7 @@ class ClusterAgeing(unittest.TestCase):
         steps = [life.record, life.erase, life.hold, life.expire, life.rotate, life.stop]
         steps += [life.kill, life.practise, life.practise_without_a_drill, life.lose_the_site]
         steps += [life.old_machines_return, life.flip_in_a_node, life.flip_in_backup]
-        steps += [life.clock_jumps]
+        steps += [life.clock_jumps, life.miss_the_volume, life.shrink, life.abandon_a_recovery]
         steps += life.random.choices(steps, k=EXTRA_STEPS)
         life.random.shuffle(steps)
 

@@ -5,6 +5,8 @@ in every file of its backup. `$AGEING_SEEDS` lists other seeds, and those of `$A
 back up to MinIO with Object Lock. The console is needed for expiry, but no browser.
 """
 
+# Slow: one life takes four minutes.
+
 from __future__ import annotations
 
 import contextlib
@@ -258,6 +260,35 @@ class Life:
         self.test.assertIn("older than its backup", refusal)
         self.run(f"restore {self.location} ledger")
 
+    def rename(self):
+        case = self.pick()
+        self.ledger.rename(self.folder / "renamed")
+        said = self.run(f"erase {case.id} --reason request --approver dpo --config renamed")
+        case.state = "erased"
+        self.test.assertNotIn("warning", said)
+        self.check_backup()
+        (self.folder / "renamed").rename(self.ledger)
+
+    @contextlib.contextmanager
+    def unmounted(self):
+        """Leaves an empty mount point in the backup's place, which must stay empty."""
+        point = self.folder / "backups"
+        point.rename(self.folder / "volume")
+        point.mkdir()
+        yield
+        point.rmdir()
+        (self.folder / "volume").rename(point)
+
+    def miss_the_volume(self):
+        if self.bucket:
+            return
+        with self.unmounted():
+            server = self.serve("--backup", self.location)
+            self.record()
+            self.run(DOCTOR, status=1)
+            self.end(server)
+        self.erase()
+
     def old_machine_returns(self):
         def swap():
             self.ledger.rename(self.folder / "moving")
@@ -445,7 +476,7 @@ class Ageing(unittest.TestCase):
         steps = [life.record, life.erase, life.hold, life.expire, life.rotate, life.stop]
         steps += [life.kill, life.practise, life.lose_the_machine, life.roll_back]
         steps += [life.old_machine_returns, life.flip_in_directory, life.flip_in_backup]
-        steps += [life.clock_jumps]
+        steps += [life.clock_jumps, life.rename, life.miss_the_volume]
         steps += life.random.choices(steps, k=EXTRA_STEPS)
         life.random.shuffle(steps)
 

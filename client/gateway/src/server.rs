@@ -22,6 +22,8 @@ use crate::reload::Reloader;
 /// The time allowed at shutdown, after the calls have finished, for their records to reach the
 /// ledger.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// And then for the backup to get them.
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(6);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs the gateway until `stop` resolves. Calls `ready` with the listening address.
@@ -116,6 +118,7 @@ async fn run(
 
     // The next start sends any records that remain.
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
+    let _ = tokio::time::timeout(BACKUP_TIMEOUT, gateway.recorder.wait_for_backup()).await;
     background.shutdown().await;
     gateway.recorder.leave(&gateway.client).await;
     Ok(())

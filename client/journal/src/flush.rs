@@ -10,6 +10,7 @@ use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::journal::Journal;
 use crate::recorder::Recorder;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(25);
@@ -46,7 +47,9 @@ impl Recorder {
         let backlog = self.journal.backlog();
         let progress = FlushProgress {
             gateway: self.journal.name().to_owned(),
-            leaves: backlog.open.is_empty() && self.journal.pending_count() == 0,
+            leaves: backlog.open.is_empty()
+                && self.journal.pending_count() == 0
+                && Journal::kept_files(&self.journal.folder) == 0,
             ..FlushProgress::default()
         };
         if progress.leaves {

@@ -20,6 +20,7 @@ mod health;
 mod held;
 mod journal;
 mod journaled;
+mod kept;
 pub mod oversized;
 mod record;
 mod recorder;

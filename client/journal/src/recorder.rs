@@ -10,8 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use candor_client::Client;
-use candor_client::internal::Retries;
-use candor_client::internal::Writer;
+use candor_client::internal::{ClientExt as _, Retries, Writer};
 use candor_ledger::ids::Seq;
 use candor_macros::compiled_once;
 use candor_runtime::{Backoff, locked};
@@ -23,6 +22,7 @@ use crate::dead_letter::DeadLetter;
 use crate::dead_letter_manager::DeadLetterManager;
 use crate::health::{Health, Problem};
 use crate::journal::Journal;
+use crate::kept::Kept;
 use crate::resolver::Resolver;
 use crate::segment;
 use crate::sender::Sender;
@@ -44,6 +44,7 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration
 
 /// Drains the journal into the ledger and tracks whether the ledger is available.
 pub struct Recorder {
+    client: Client,
     pub(crate) journal: Arc<Journal>,
     last_entry: Arc<std::sync::Mutex<Option<Seq>>>,
     availability: Arc<Availability>,
@@ -60,6 +61,7 @@ struct Progress {
     uncertain: usize,
     /// The time before which the active segment is not sealed.
     next_seal: Instant,
+    kept: Kept,
 }
 
 struct OpenSegment {
@@ -75,6 +77,7 @@ impl Recorder {
     pub fn new(client: Client, journal: Arc<Journal>) -> Self {
         let sender = Sender::new(client.clone(), Writer::for_gateway(&client));
         Self {
+            client: client.clone(),
             journal,
             last_entry: Arc::clone(&sender.last_entry),
             availability: Arc::new(Availability::new(client)),
@@ -131,6 +134,7 @@ impl Recorder {
             // An earlier process may have had this many in progress.
             uncertain: self.journal.sealed_count().clamp(1, OPEN_SEGMENTS_MAX),
             next_seal: Instant::now(),
+            kept: Kept::open(self.client.clone(), Arc::clone(&self.journal)),
         };
         let mut next_maintenance = Instant::now();
         let mut backoff = RETRY_BACKOFF;
@@ -151,6 +155,9 @@ impl Recorder {
                 letter_retries
                     .attempt(maintaining, |is_done| !is_done)
                     .await;
+                if sent.is_ok() {
+                    Self::maintain_kept(&mut progress, &mut sender).await;
+                }
                 next_maintenance = Instant::now() + MAINTENANCE_INTERVAL;
             }
 
@@ -166,7 +173,8 @@ impl Recorder {
                 }
                 // The journal is empty.
                 Ok(false) => {
-                    progress.uncertain = 0;
+                    // Kept segments may have returned since.
+                    progress.uncertain = progress.uncertain.min(self.journal.sealed_count());
                     sender.settle().await;
                     let changed = self.journal.changed.notified();
                     let _ = tokio::time::timeout_at(next_maintenance, changed).await;
@@ -187,6 +195,35 @@ impl Recorder {
                     tokio::time::sleep(backoff.next_delay()).await;
                 }
             }
+        }
+    }
+
+    /// Waits until the backup has all recorded calls, which a stopped gateway could not erase.
+    #[compiled_once]
+    pub async fn wait_for_backup(&self) {
+        if Journal::kept_files(&self.journal.folder) > 0 {
+            // The backup takes only what is sealed.
+            drop(self.client.read_barrier().await);
+        }
+        while Journal::kept_files(&self.journal.folder) > 0 {
+            tokio::time::sleep(RESOLVE_INTERVAL).await;
+        }
+    }
+
+    /// Deletes or erases what is kept for the backup, or after a recovery queues it again.
+    async fn maintain_kept(progress: &mut Progress, sender: &mut Sender) {
+        let mut result = Ok(());
+        if progress.kept.release().await {
+            // The segments in progress are read again, after those that go before them.
+            progress.uncertain += progress.open.len() + progress.kept.len();
+            progress.open.clear();
+            sender.writer.clear_cache();
+            result = progress.kept.requeue();
+        }
+
+        let erased = progress.kept.apply_erasures(&mut sender.writer.erasures);
+        if let Err(error) = result.and(erased.await) {
+            tracing::warn!(problem = %error, "failed to check the calls that are kept for the backup");
         }
     }
 
@@ -290,6 +327,13 @@ impl Recorder {
                 .recorded
                 .retain(|number| !oldest.unstored.contains(number));
             let must_hold = !oldest.unstored.is_empty();
+            if attempt.error.is_none() && !must_hold {
+                let placement = std::mem::take(&mut attempt.placement);
+                progress.kept.keep(&oldest.path, placement).await;
+            } else if progress.kept.has_backup() && !attempt.is_damaged {
+                // The nodes may just have been lost, with the records that they took last.
+                attempt.recorded.clear();
+            }
             self.finish(oldest.path.clone(), attempt, must_hold).await?;
             progress.open.pop_front();
         }

@@ -7,6 +7,7 @@ use std::path::Path;
 use crate::dead_letter::DeadLetter;
 use crate::file::{Event, Lines, decode};
 use crate::journaled::{Origin, PendingBatch};
+use crate::kept::Placement;
 use crate::resolver::resolve;
 use crate::sender::{ROUND_RECORDS, Sender};
 
@@ -18,6 +19,7 @@ const ROUND_BYTES: usize = 4 << 20;
 pub(crate) struct Attempt {
     /// The numbers whose records are now in the ledger.
     pub(crate) recorded: BTreeSet<u64>,
+    pub(crate) placement: Placement,
     /// True if the file has damaged lines, which compacting or removing it would destroy.
     pub(crate) is_damaged: bool,
     /// The batches that a resolver holds back.
@@ -53,6 +55,7 @@ impl Attempt {
             on_rejected(number, letter);
         }
         self.recorded.extend(round.recorded);
+        self.placement.extend(round.placement);
         self.error = round.error;
     }
 }

@@ -29,6 +29,7 @@ use crate::derived::DerivedSubjects;
 use crate::file::FIRST_INGEST_NUMBER;
 use crate::health::Problem;
 use crate::journaled::{JournaledRecord, Origin, PendingBatch};
+use crate::kept::Placement;
 use crate::oversized::{CONTENTS_BYTES_MAX, REQUEST_ROLE, shorten};
 use crate::record::{DEAD_LETTER_KIND, PendingRecord, StandIn};
 use crate::resolver::Resolver;
@@ -66,6 +67,7 @@ pub(crate) struct Round {
     pub(crate) recorded: Vec<u64>,
     /// The records, or parts of records, that the ledger did not take, each with its batch's number.
     pub(crate) dead_letters: Vec<(u64, DeadLetter)>,
+    pub(crate) placement: Placement,
     /// The reason why the other batches are still pending.
     pub(crate) error: Option<String>,
 }
@@ -219,9 +221,15 @@ impl Sender {
         let mut again = Vec::new();
         for (mut item, written) in sent.into_iter().zip(written) {
             item.erased = written.erased;
+            if let Ok(Stored::Present(seq)) = &written.result
+                && let Some(seq) = seq.or(*locked(&self.last_entry))
+            {
+                round.placement.include(seq);
+            }
             match written.result {
                 Ok(Stored::Added(recorded)) => {
                     *locked(&self.last_entry) = Some(recorded.seq());
+                    round.placement.add(item.batch.number, &recorded.entry);
                     round.dead_letters.extend(item.dead_letter());
                 }
                 // The process may have died between adding the stand-in and storing the dead letter.

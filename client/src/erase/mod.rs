@@ -18,7 +18,6 @@ use self::outcome::{Erasure, ErasurePreview};
 use self::request::{ErasureRequest, decision_target, decision_targets, keyed_decision_targets};
 use crate::client::Client;
 use crate::error::Error;
-use crate::notices::Notices;
 use crate::record::conceal::normalize_subject;
 use crate::record::person::{Coverage, Gap, is_keyed};
 use crate::request::options::WaitFor;
@@ -428,7 +427,9 @@ impl Client {
         {
             let deadline = self.inner.deadline(None);
             result.interruption = self.inner.wait_for_seal(last, None, deadline).await.err();
-            result.notices = Notices::fetch(&self.inner).await.unwrap_or_default();
+        }
+        if result.interruption.is_none() {
+            result.interruption = result.wait_for_backup(self).await.err();
         }
         result
     }

@@ -38,6 +38,8 @@ pub struct Erasure {
     pub(super) interruption: Option<Error>,
     /// What a node said of the other copies afterwards.
     pub(super) notices: Notices,
+    /// The number of entries that a backup must hold to have the erasure.
+    pub(super) size_needed: u64,
 }
 
 /// How an erasure ended.
@@ -47,7 +49,7 @@ pub enum ErasureStatus {
     /// Everything that it covers is gone, by this call or an earlier one.
     Complete,
     /// Candidates await a review, or a legal hold, a missing tenant key or a shared piece has kept
-    /// something. The rest is erased.
+    /// something. The rest is erased. Or the continuous backup does not have the erasure yet.
     Incomplete,
     /// The ledger has nothing about the target.
     NotFound,
@@ -307,6 +309,10 @@ impl Erasure {
         {
             let cause = "other people's records are rebuilt from some of its contents";
             obstacles.push((cause.to_owned(), "those records are erased"));
+        }
+        if self.awaits_backup() {
+            let cause = "the continuous backup does not have it yet, so a restore would undo it";
+            obstacles.push((cause.to_owned(), "`candor doctor` finds the backup current"));
         }
         obstacles
     }

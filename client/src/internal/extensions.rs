@@ -62,6 +62,7 @@ pub trait DeliveryExt {
 #[forward_to(ErasureGuard)]
 pub trait ErasureGuardExt {
     async fn has_erased_since(&mut self, time: Micros) -> Result<bool, Error>;
+    fn newest_request(&self) -> Option<Micros>;
     async fn is_past_retention(&self, record: &crate::WaitingRecord) -> Result<bool, Error>;
     async fn settle_covered(&mut self) -> Result<(), Error>;
 }

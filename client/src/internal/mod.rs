@@ -32,7 +32,6 @@ pub use crate::config::given::{Given, Input, is_described_by_variables};
 pub use crate::config::versions::{
     FileKind, VERSION as CONFIG_VERSION, is_retired_key, parse as parse_config,
 };
-pub use crate::erase::reach::wait_for_backup;
 use crate::erase::request_targets;
 pub use crate::erase::undecided::{UndecidedErasure, undecided_erasures};
 pub use crate::erase::values::ValueToErase;
@@ -323,6 +322,31 @@ pub async fn clock_doubt(client: &Client) -> Result<Option<String>, Error> {
 /// See [`Error`].
 pub async fn last_backup(client: &Client) -> Result<Option<Micros>, Error> {
     Ok(Notices::fetch(&client.inner).await?.backup_created)
+}
+
+/// What a cluster says about its backup.
+#[derive(Clone, Debug)]
+pub struct BackupProgress {
+    /// Changes with every recovery. It is `None` for a ledger in a directory.
+    pub history: Option<String>,
+    /// The number of entries that the continuous backup holds, if there is one.
+    pub entries: Option<u64>,
+}
+
+/// Asks a node how far the continuous backup is.
+///
+/// # Errors
+/// See [`Error`].
+pub async fn backup_progress(client: &Client) -> Result<BackupProgress, Error> {
+    let Notices {
+        backup, history, ..
+    } = Notices::fetch(&client.inner).await?;
+    let entries = if backup.is_continuous {
+        backup.entries
+    } else {
+        None
+    };
+    Ok(BackupProgress { history, entries })
 }
 
 /// Like [`Source::report_backup`], with the backup's state.

@@ -51,6 +51,7 @@ pub struct ErasureGuard {
     /// All requests from this time on are known.
     horizon: Micros,
     newest: Option<Seq>,
+    newest_time: Option<Micros>,
     /// All requests among this many entries are known.
     covered: TreeSize,
     next_refresh: Instant,
@@ -111,6 +112,7 @@ impl ErasureGuard {
             requests: HashMap::new(),
             horizon: Micros(u64::MAX),
             newest: None,
+            newest_time: None,
             covered: TreeSize(0),
             next_refresh: Instant::now(),
             is_denied: false,
@@ -147,6 +149,11 @@ impl ErasureGuard {
         };
         self.next_refresh = Instant::now() + interval;
         Ok(())
+    }
+
+    /// Returns the time of the newest request that it has loaded.
+    pub(crate) fn newest_request(&self) -> Option<Micros> {
+        self.newest_time
     }
 
     /// Whether anybody's erasure was requested, or a retention run has erased, from this time on.
@@ -387,6 +394,7 @@ impl ErasureGuard {
         let newest = page.entries.first().map(|item| item.entry.seq);
 
         let mut has_new_persons = false;
+        let mut newest_time = self.newest_time;
         'pages: loop {
             for item in &page.entries {
                 if stop_at.is_some_and(|seq| item.seq() <= seq) || item.entry.time < horizon {
@@ -394,6 +402,7 @@ impl ErasureGuard {
                 }
                 if let Some(request) = ErasureRequest::from_entry(&item.entry) {
                     has_new_persons |= request.is_about_a_person();
+                    newest_time = newest_time.max(Some(request.time));
                     self.add_request(request).await?;
                 }
             }
@@ -407,6 +416,7 @@ impl ErasureGuard {
         }
 
         self.horizon = horizon;
+        self.newest_time = newest_time;
         self.newest = newest.max(self.newest);
         self.covered = covered.unwrap_or(self.covered);
         Ok(())

@@ -92,6 +92,12 @@ impl WriteGate {
         drop(self.backup.subscribe().wait_for(is_wanted).await);
     }
 
+    /// Returns the number of entries in the backup. A directory at rest owes its backup nothing.
+    pub(crate) fn backed_up(&self) -> Option<u64> {
+        let backup = *self.backup.borrow();
+        (backup.is_configured && self.is_open()).then_some(backup.held)
+    }
+
     pub(crate) fn has_backup(&self) -> bool {
         self.backup.borrow().is_configured
     }
@@ -121,13 +127,8 @@ impl WriteGate {
     }
 
     /// Returns whether [`Self::mark_copy`] was called.
-    pub fn is_copy(&self) -> bool {
+    pub(crate) fn is_copy(&self) -> bool {
         self.is_copy.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether this is a copy that has only been read. An export must keep it so.
-    pub(crate) fn is_unwritten_copy(&self) -> bool {
-        self.is_copy() && !self.is_open()
     }
 
     /// Makes the node ask for the gate to open, as its first write does.

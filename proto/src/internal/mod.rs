@@ -26,6 +26,10 @@ pub const BACKED_UP: &str = "candor-backed-up";
 /// Beside [`BACKED_UP`], with any value: the backup copies new entries within seconds.
 pub const BACKUP_CONTINUOUS: &str = "candor-backup-continuous";
 
+/// Response header of `GetCaller` from a cluster, in hex: a digest of the members. Every recovery
+/// changes it.
+pub const HISTORY: &str = "candor-history";
+
 /// Request header of `ReportBackup`, and response header of `GetCaller`, in UTF-8: which other branch
 /// of the backup continues the ledger too. It is empty if none does, and absent if that is unknown.
 pub const SECOND_WRITER: &str = "candor-second-writer-bin";

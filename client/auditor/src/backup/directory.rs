@@ -4,6 +4,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use candor_ledger::digest::sha3_256;
 use serde::{Deserialize, Serialize};
 
 use super::location::Location;
@@ -11,13 +12,16 @@ use super::location::Location;
 /// The file in which a branch names the directory that writes to it.
 pub const FILE: &str = "directory";
 
-/// A copy has another path, or on another machine most likely another inode.
+/// A copy has another inode, on another machine most likely too.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct DirectoryId {
     /// The absolute path.
     pub path: PathBuf,
     /// As text, because TOML has no integers of 64 unsigned bits.
     inode: String,
+    /// A digest of the machine's ID, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    machine: Option<String>,
 }
 
 /// What a branch knows of the directory that writes to it.
@@ -51,10 +55,22 @@ impl Writer {
 impl DirectoryId {
     /// Identifies a directory of this machine.
     pub fn of(path: &Path) -> io::Result<Self> {
+        let machine = std::fs::read("/etc/machine-id").ok();
         Ok(Self {
             path: path.canonicalize()?,
             inode: path.metadata()?.ino().to_string(),
+            machine: machine.map(|id| format!("{:.16}", hex::encode(sha3_256(&id)))),
         })
+    }
+
+    /// Returns whether `present` is this directory, in its place or renamed.
+    ///
+    /// A snapshot of the disk has the same inode. So after a change of the path, the machine must be
+    /// the same, and the ledger must have left the old path.
+    pub fn is(&self, present: &Self) -> bool {
+        let is_same_machine = self.machine.is_none() || self.machine == present.machine;
+        self.inode == present.inode
+            && (self.path == present.path || (is_same_machine && !self.has_records()))
     }
 
     /// Returns the directory that last added a generation to a branch, if one did.
@@ -64,7 +80,7 @@ impl DirectoryId {
 
     /// Returns whether the directory is on this machine, with a ledger in it.
     pub fn has_records(&self) -> bool {
-        Self::of(&self.path).is_ok_and(|found| found == *self)
+        Self::of(&self.path).is_ok_and(|found| found.inode == self.inode)
             && self.path.join("data/node").exists()
     }
 }

@@ -126,9 +126,7 @@ async fn erase(args: &Arguments, output: Output) -> anyhow::Result<Option<Erasur
     let reason = args.reason.as_deref().unwrap_or_default();
     let approver = args.approver.as_deref().unwrap_or_default();
     let erasure = client.run_reviewed_erasure(target, &review, reason, approver);
-    let mut erasure = explain_roles(erasure.await)?;
-    candor_client::internal::wait_for_backup(&client, &mut erasure).await;
-    Ok(Some(erasure))
+    Ok(Some(explain_roles(erasure.await)?))
 }
 
 /// A whole fingerprint without its prefix reads as a decision ID too. A case with that ID wins.

@@ -336,6 +336,10 @@ async fn start_backed_up(folder: &Path) {
 }
 
 #[tokio::test]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn a_replaced_directory_stops_at_the_first_change_in_its_successor_until_it_is_chosen() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
@@ -472,7 +476,7 @@ async fn the_server_checks_the_host_and_makes_a_backup_that_restores() {
     server.signal(Signal::TERM);
     assert!(server.0.wait().unwrap().success());
 
-    // A command backs up too, or says that it could not. A copy leaves the backup alone.
+    // A command backs up too, or says that it could not. A copy records nothing.
     let add = |id: &str, ledger: &str| {
         succeed(
             folder,
@@ -484,7 +488,8 @@ async fn the_server_checks_the_host_and_makes_a_backup_that_restores() {
         .current_dir(folder)
         .status();
     assert!(copy.unwrap().success());
-    assert!(add("in-the-copy", "copy").contains("moved or copied"));
+    let in_the_copy = "record add in-the-copy --field model=m --config copy";
+    assert!(fail(folder, in_the_copy).contains("candor backup choose"));
 
     fs::rename(folder.join("backup"), folder.join("away")).unwrap();
     assert!(add("unmounted", "ledger").contains("nothing is backed up"));
@@ -492,9 +497,16 @@ async fn the_server_checks_the_host_and_makes_a_backup_that_restores() {
         fail(folder, "doctor --config ledger/operator.toml")
             .contains("the backup on this machine: nothing")
     );
+    // Nor does it begin anew in an empty mount point.
+    fs::create_dir(folder.join("backup")).unwrap();
+    assert!(add("still-unmounted", "ledger").contains("is gone"));
+    fs::remove_dir(folder.join("backup")).unwrap();
+
     fs::rename(folder.join("away"), folder.join("backup")).unwrap();
-    let output = add("mounted", "ledger");
+    fs::rename(&directory, folder.join("renamed")).unwrap();
+    let output = add("mounted", "renamed");
     assert!(!output.contains("backup"), "{output}");
+    fs::rename(folder.join("renamed"), &directory).unwrap();
 
     let verify = "backup verify backup --trust ledger/policy";
     succeed(folder, verify);
@@ -527,6 +539,24 @@ async fn the_server_checks_the_host_and_makes_a_backup_that_restores() {
     fail(folder, "record show in-the-copy --config ledger");
     record(&client, "loan-18").await.unwrap();
     ledger.close().await;
+}
+
+#[tokio::test]
+async fn a_copy_signs_only_once_it_is_chosen_and_its_original_then_does_not() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let (ledger, client) = open(&folder.join("ledger")).await;
+    record(&client, "loan-17").await.unwrap();
+    ledger.close().await;
+    crate::common::shell(folder, "cp -a ledger copy");
+
+    let add = |ledger: &str| format!("record add loan-18 --field model=m --config {ledger}");
+    succeed(folder, "record find --decision loan-17 --config copy");
+    assert!(fail(folder, &add("copy")).contains("is a copy"));
+
+    succeed(folder, "backup choose copy");
+    succeed(folder, &add("copy"));
+    assert!(fail(folder, &add("ledger")).contains("is a copy"));
 }
 
 #[tokio::test]

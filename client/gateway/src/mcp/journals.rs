@@ -62,7 +62,11 @@ impl Journals {
                     let resolver = CopyResolver::new(client.clone(), exiting.clone());
                     let recorder =
                         Recorder::new(client.clone(), Arc::clone(&journal)).with_resolver(resolver);
-                    tokio::select! { () = recorder.run() => {}, () = drained(&journal) => {} }
+                    let emptied = async {
+                        drained(&journal).await;
+                        recorder.wait_for_backup().await;
+                    };
+                    tokio::select! { () = recorder.run() => {}, () = emptied => {} }
                 }
                 Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
                 Err(error) => {

@@ -134,7 +134,7 @@ pub async fn serve_stdio(
     let sink = Sink {
         client,
         journal: Arc::clone(&journal),
-        recorder,
+        recorder: Arc::clone(&recorder),
         calls: Family::default(),
     };
     let status = run_server(&settings, sink, &stopping)
@@ -149,6 +149,7 @@ pub async fn serve_stdio(
     if timeout(DRAIN_TIMEOUT, drain_all).await.is_err() {
         tracing::warn!(folder = %settings.folder.display(), "some records are not in the ledger yet; the next start of this server sends them");
     }
+    let _ = timeout(DRAIN_TIMEOUT, recorder.wait_for_backup()).await;
     Ok(status)
 }
 

@@ -29,7 +29,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use candor_runtime::locked;
-use candor_storage::file::{self, create_private_directory, sync_parent};
+use candor_storage::file::{self, AtomicWrite, create_private_directory, sync_parent};
 use tokio::sync::{Notify, oneshot};
 
 use self::operation::Operation;
@@ -37,7 +37,7 @@ use self::replay::{LEGACY_SEGMENT, Replay, segment_path};
 use self::writer::{Job, State, Writer};
 use crate::dead_letter::DeadLetters;
 use crate::disk::has_room;
-use crate::file::{Event, FIRST_INGEST_NUMBER, compact, preserve_damaged};
+use crate::file::{Event, FIRST_INGEST_NUMBER, Size, compact, preserve_damaged};
 use crate::health::Problem;
 use crate::held;
 use crate::record::PendingRecord;
@@ -45,6 +45,7 @@ use crate::sender::ROUND_RECORDS;
 
 /// The name under which damaged lines are preserved for inspection, until the next erasure.
 pub(crate) const DAMAGED_FILE: &str = "calls.damaged";
+pub(crate) const KEPT_DIRECTORY: &str = "kept";
 const LOCK_FILE: &str = "lock";
 
 /// How often a reader starts over because the running gateway has deleted a segment.
@@ -216,6 +217,11 @@ impl Journal {
         let error = "no gateway journal in this directory: pass the `folder` from the gateway's \
                      configuration";
         Err(io::Error::new(io::ErrorKind::NotFound, error))
+    }
+
+    /// Counts the files of recorded calls that the journal in `folder` keeps until the backup has them.
+    pub fn kept_files(folder: &Path) -> usize {
+        fs::read_dir(folder.join(KEPT_DIRECTORY)).map_or(0, Iterator::count)
     }
 
     /// Returns the gateway's name, which records carry in `source`.
@@ -426,6 +432,17 @@ impl Journal {
 
         sync_parent(path)?;
         locked(&self.state).shrink_oldest(None);
+        Ok(())
+    }
+
+    /// Puts a segment that has left the journal back under its name, as the oldest.
+    pub(crate) fn prepend(&self, name: &str, lines: &[u8], size: Size) -> io::Result<()> {
+        let number = replay::segment_number(name).ok_or(io::ErrorKind::InvalidFilename)?;
+        let path = segment_path(&self.folder, number);
+        let temporary = path.with_extension("new");
+        let write = AtomicWrite::new(&path).temporary(&temporary).private();
+        write.write(lines)?;
+        locked(&self.state).prepend_sealed(number, size);
         Ok(())
     }
 

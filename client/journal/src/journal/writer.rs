@@ -53,6 +53,15 @@ impl State {
         self.add_to_total(size);
     }
 
+    /// After a crash in the middle of this, the journal may have the segment already.
+    pub(super) fn prepend_sealed(&mut self, number: u64, size: Size) {
+        if self.sealed.iter().all(|(known, _)| *known != number) {
+            self.sealed.push_front((number, size));
+            self.add_to_total(size);
+            self.removed = self.removed.saturating_sub(1);
+        }
+    }
+
     fn add_to_total(&mut self, size: Size) {
         self.total.bytes += size.bytes;
         self.total.batches += size.batches;

@@ -3,8 +3,9 @@
 use std::net::{TcpListener, UdpSocket};
 use std::time::{Duration, Instant};
 
+use candor_client::internal::report_backup;
 use candor_client::operator::messages::InitializeRequest;
-use candor_client::{Client, ClientBuilder, Error, GetOptions, Operator, Search, WaitFor};
+use candor_client::{Client, ClientBuilder, Error, GetOptions, Operator, Search, Source, WaitFor};
 use candor_ledger::canonical::Value;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, ClusterId, Genesis, LogKeys, Member, Params, Subject};
@@ -17,6 +18,7 @@ use candor_node::api::tokens::{Tokens, token_line};
 use candor_node::cluster::keys::LOG_KEY_PATH;
 use candor_node::config::Config;
 use candor_node::env::real::RealEnv;
+use candor_proto::internal::backup_state::BackupState;
 use candor_storage::file::{create_private_directory, create_secret};
 use tempfile::TempDir;
 use tokio::runtime::Handle;
@@ -93,7 +95,13 @@ impl Ledger {
             "[node]\nid = 1\nfolder = \"unused\"\n[keys]\ntokens = \"unused\"\n\
              [listen]\nclient = \"{client}\"\npeer = \"{peer}\"\nhttp = \"{http}\"\n"
         );
-        let rights = [Right::Read, Right::Write, Right::Audit, Right::Operate];
+        let rights = [
+            Right::Read,
+            Right::Write,
+            Right::Audit,
+            Right::Operate,
+            Right::Backup,
+        ];
         let tokens = Tokens::parse(&token_line(TOKEN, "acme", "gateway", &rights)).unwrap();
         let config = Config::parse(&config).unwrap();
         let env = RealEnv::open(self.folder.path()).unwrap();
@@ -176,6 +184,18 @@ impl Ledger {
             count += usize::from(read.is_ok_and(|read| read.entry.subject == barrier));
         }
         count
+    }
+
+    /// Tells the node that a continuous backup holds so many entries.
+    pub(super) async fn report_backup(&self, entries: u64) {
+        let source = Source::new(&self.uri(), Some(TOKEN), TIMEOUT).unwrap();
+        let state = BackupState {
+            entries: Some(entries),
+            is_continuous: true,
+            second_writer: None,
+        };
+        let report = report_backup(&source, candor_runtime::now(), None, None, &state);
+        report.await.unwrap();
     }
 
     pub(super) async fn erase(&self, decision: &str, roles: &[&str]) {

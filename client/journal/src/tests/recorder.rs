@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use candor_client::internal::ClientExt as _;
-use candor_client::{Client, Error, Search, TenantKey};
+use candor_client::{Client, ErasureStatus, Error, Search, TenantKey};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_ledger::entry::Subject;
 use serde_json::json;
 use tokio::task::JoinHandle;
 
@@ -161,6 +162,63 @@ async fn each_record_is_added_once_despite_a_crash_an_outage_and_a_second_delive
     for decision in ["rejected", "unconverted"] {
         assert!(find_id(&DeadLetters::of(disk.path()), decision).is_some());
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_are_kept_until_the_backup_has_them_and_sent_again_after_a_recovery() {
+    let lost = Ledger::new().await;
+    lost.report_backup(1).await;
+    let disk = Disk::new();
+    let mut gateway = Gateway::open(&disk);
+    gateway.record(lost.client());
+    for decision in ["whole", "erased"] {
+        gateway
+            .call(decision, "ok", &format!("{decision} secret"))
+            .await;
+        gateway.drain().await;
+    }
+    assert!(has(&disk, "whole secret") && has(&disk, "erased secret"));
+
+    let client = lost.client();
+    let subject = Subject::Decision("erased".to_owned());
+    let erasure = client.erase_subject(&subject, &[], "gdpr-17", "dpo").await;
+    assert_eq!(erasure.unwrap().status(), ErasureStatus::Incomplete);
+    until("the kept copy is erased", || !has(&disk, "erased secret")).await;
+    gateway.kill().await;
+
+    // Other members, without the calls.
+    let recovered = Ledger::new().await;
+    recovered.report_backup(1).await;
+    let mut gateway = Gateway::open(&disk);
+    let recorder = gateway.record(recovered.client());
+    until("the calls are sent again", || {
+        recorder.last_entry().is_some()
+    })
+    .await;
+    gateway.drain().await;
+    assert_eq!(
+        recovered.records("whole").await,
+        ["inference answer request"]
+    );
+    assert_eq!(recovered.records("erased").await, ["inference"]);
+    assert!(has(&disk, "whole secret"));
+
+    recovered.report_backup(1_000).await;
+    drop(recorder);
+    until("the backup has all", || {
+        Journal::kept_files(disk.path()) == 0
+    })
+    .await;
+    assert!(!has(&disk, "whole secret"));
+
+    // Kept calls give way before the disk is full.
+    gateway.kill().await;
+    disk.fill(1 << 20);
+    let mut gateway = Gateway::open(&disk);
+    gateway.record(lost.client());
+    gateway.call("crowded", "ok", "crowded secret").await;
+    gateway.drain().await;
+    assert!(!has(&disk, "crowded secret"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

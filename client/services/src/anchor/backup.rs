@@ -17,9 +17,9 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::config::{self, Config};
-use crate::backup::continuous::{self, RequireDisk, Settings, State, Step};
+use crate::backup::continuous::{self, Settings, State, Step};
 use crate::backup::keys::Owner;
-use crate::backup::{Options, Retention};
+use crate::backup::{Options, Place, Retention};
 
 type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
 
@@ -44,7 +44,6 @@ impl Backup {
         backup: &config::Backup,
         resumes: bool,
         owner: Option<Arc<Owner>>,
-        require_disk: Option<RequireDisk>,
     ) -> anyhow::Result<Self> {
         let in_state = || config.state.join("scratch");
         let scratch = backup.scratch.clone().unwrap_or_else(in_state);
@@ -55,13 +54,13 @@ impl Backup {
         let last_generation_wanted = Arc::new(Notify::new());
         let settings = Settings {
             to: backup.to.clone(),
+            place: Place::new(&backup.to, &config.state),
             archive: backup.archive.clone(),
             client: backup.client.as_ref().unwrap_or(&config.client).clone(),
             interval: backup.interval,
             generation_interval: backup.generation_interval,
             resumes,
             owner: owner.clone(),
-            require_disk,
             last_generation_wanted: Arc::clone(&last_generation_wanted),
             copy_wanted: Arc::clone(&copy_wanted),
             options: Options {

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::backup::{Backup, LAG_MAX};
 use super::config::Config;
-use crate::backup::continuous::{RequireDisk, Step};
+use crate::backup::continuous::Step;
 use crate::backup::keys::Owner;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,8 +32,6 @@ pub enum Destination {
     Given(String),
     /// The location that an earlier start was given.
     Remembered(String),
-    /// Such a location whose disk is missing, with the check that passes once it is back.
-    Awaited(String, RequireDisk),
     /// The reason why the remembered location is not used.
     Unusable(String),
 }
@@ -58,24 +56,16 @@ pub struct DirectoryBackup {
 
 impl DirectoryBackup {
     pub(super) fn configure(&self, config: &mut Config) {
-        // A witness that has cosigned a copy's history refuses the real ledger for good.
-        if self.gate.is_copy() {
-            config.heads = None;
-        }
-
         let has_own = config
             .backup
             .as_ref()
             .is_some_and(|backup| !backup.to.is_empty());
         match &self.destination {
-            Destination::None
-            | Destination::Remembered(_)
-            | Destination::Awaited(..)
-            | Destination::Unusable(_)
+            Destination::None | Destination::Remembered(_) | Destination::Unusable(_)
                 if has_own => {}
             Destination::None => self.report(None),
             Destination::Unusable(reason) => self.report(Some(reason)),
-            Destination::Given(to) | Destination::Remembered(to) | Destination::Awaited(to, _) => {
+            Destination::Given(to) | Destination::Remembered(to) => {
                 let backup = config.backup.get_or_insert_default();
                 backup.to.clone_from(to);
                 backup.client = Some(self.client.clone());

@@ -50,6 +50,14 @@ pub fn backup_location(config: &Path) -> anyhow::Result<Option<String>> {
         .filter(|to| !to.is_empty()))
 }
 
+/// Describes a backup's location for the anchor of a configuration file.
+pub fn backup_place(config: &Path, location: &str) -> anyhow::Result<crate::backup::Place> {
+    Ok(crate::backup::Place::new(
+        location,
+        &Config::read(config)?.state,
+    ))
+}
+
 /// Returns the location in a configuration file's `[daily]`, if it has one.
 pub fn daily_location(config: &Path) -> Option<String> {
     Some(Config::read(config).ok()?.daily?.to)
@@ -60,9 +68,4 @@ pub fn create_head_key(origin: &str, file: &Path) -> anyhow::Result<VerifierKey>
     let key = HeadKey::generate(origin, &mut fill_random)?;
     write_secret(file, &key.to_secret_text())?;
     Ok(key.verifier_key().clone())
-}
-
-/// Returns whether a configuration file names a witness.
-pub fn has_witnesses(config: &Path) -> bool {
-    Config::read(config).is_ok_and(|config| config.heads.is_some())
 }

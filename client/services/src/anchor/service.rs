@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 use super::backup::Backup;
 use super::config::Config;
-use super::directory::{Destination, DirectoryBackup};
+use super::directory::DirectoryBackup;
 use super::indexing::IndexTask;
 use super::listener;
 use super::metrics::Metrics;
@@ -235,9 +235,5 @@ fn start_backup(
     let Some(backup) = &config.backup else {
         return Ok(None);
     };
-    let require_disk = match directory.map(|directory| &directory.destination) {
-        Some(Destination::Awaited(to, require)) if *to == backup.to => Some(*require),
-        _ => None,
-    };
-    Backup::start(config, backup, resumes, owner, require_disk).map(Some)
+    Backup::start(config, backup, resumes, owner).map(Some)
 }

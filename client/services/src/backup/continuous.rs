@@ -23,6 +23,7 @@ use super::create::{
 };
 use super::keys::Owner;
 use super::location::Location;
+use super::place::Place;
 use crate::clock::now;
 
 /// A request to a bucket may hang for much longer than the tail can wait.
@@ -33,11 +34,9 @@ const GENERATION_PAUSE: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_mins(1);
 const DISK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Fails while the disk of a backup is missing.
-pub(crate) type RequireDisk = fn() -> anyhow::Result<()>;
-
 pub(crate) struct Settings {
     pub(crate) to: String,
+    pub(crate) place: Place,
     pub(crate) archive: Option<String>,
     /// The client configuration.
     pub(crate) client: PathBuf,
@@ -51,8 +50,6 @@ pub(crate) struct Settings {
     /// Ends every pause before the next generation, as when the server is about to stop.
     pub(crate) last_generation_wanted: Arc<Notify>,
     pub(crate) owner: Option<Arc<Owner>>,
-    /// Given if the disk was missing at the start. The backup then waits for it.
-    pub(crate) require_disk: Option<RequireDisk>,
 }
 
 /// A job whose last attempt may have failed.
@@ -132,7 +129,8 @@ impl State {
 pub(crate) fn start(settings: Settings) -> anyhow::Result<watch::Receiver<State>> {
     // A mistake in these fails the start.
     Config::read(&settings.client)?;
-    if settings.require_disk.is_none() {
+    // A directory that has had a backup is waited for.
+    if !settings.place.is_used() || settings.to.contains("://") {
         Location::open(&settings.to, settings.archive.as_deref(), true)?;
     }
 
@@ -164,6 +162,10 @@ pub(crate) fn start(settings: Settings) -> anyhow::Result<watch::Receiver<State>
     Ok(receiver)
 }
 
+fn describe(error: &anyhow::Error) -> String {
+    escaped(&format!("{error:#}")).to_string()
+}
+
 /// An audit computes for long, and cannot move between threads.
 fn spawn(
     shared: &Arc<Shared>,
@@ -188,19 +190,15 @@ fn spawn(
 impl Shared {
     /// Waits for the location. Until then, every attempt of this step counts as failed.
     async fn open(&self, step: Step) -> Location {
-        let Settings {
-            to,
-            archive,
-            require_disk,
-            ..
-        } = &self.settings;
+        let Settings { place, archive, .. } = &self.settings;
         loop {
-            let present = require_disk.map_or(Ok(()), |require| require());
-            match present.and_then(|()| Location::open(to, archive.as_deref(), false)) {
+            match place.open(archive.as_deref()) {
                 Ok(location) => return location,
-                Err(_) if step == Step::Generation => {
-                    self.state.send_modify(|state| state.runs += 1);
-                }
+                // The other step logs it.
+                Err(error) if step == Step::Generation => self.state.send_modify(|state| {
+                    state.runs += 1;
+                    state.failures.insert(step, describe(&error));
+                }),
                 Err(error) => self.record(step, Some(&error)),
             }
             sleep(DISK_POLL_INTERVAL).await;
@@ -351,6 +349,7 @@ impl Shared {
         if self.settings.resumes
             && let Some(rest) = self.resume(location).await
         {
+            self.record(Step::Generation, None);
             self.pause(Duration::ZERO, rest).await;
         }
 
@@ -359,9 +358,9 @@ impl Shared {
             let made = Box::pin(self.make_generation(location)).await;
             self.record(Step::Generation, made.as_ref().err());
 
-            // A drill must not even probe the real backup.
+            // A drill must not even probe the real backup, nor anybody the place of one that is gone.
             let is_ours = !made.as_ref().is_err_and(anyhow::Error::is::<OtherHistory>);
-            if is_ours {
+            if is_ours && self.settings.place.require_backup(location).await.is_ok() {
                 let probed = location.storage.probe().await;
                 self.record(Step::Probe, probed.as_ref().err());
             }
@@ -388,6 +387,7 @@ impl Shared {
         } = &self.settings;
         let config = Config::read(client)?;
         let tls = Connection::read(client)?.tls;
+        self.settings.place.require_backup(location).await?;
 
         let started = Instant::now();
         let owner = self.settings.owner.as_deref();
@@ -410,7 +410,7 @@ impl Shared {
     fn record(&self, step: Step, error: Option<&anyhow::Error>) {
         let name = step.name();
         let had_failed = self.has_failed(step);
-        let problem = error.map(|error| escaped(&format!("{error:#}")).to_string());
+        let problem = error.map(describe);
         match &problem {
             Some(problem) if !had_failed || step != Step::Copy => {
                 tracing::error!("backup: {name} failed: {problem}");

@@ -30,6 +30,8 @@ mod later_entries;
 #[cfg(feature = "server")]
 mod node_copy;
 #[cfg(feature = "server")]
+mod place;
+#[cfg(feature = "server")]
 mod remains;
 #[cfg(feature = "server")]
 mod restore;
@@ -48,6 +50,8 @@ pub use directory::DirectoryId;
 pub use generations::{Generation, Retention};
 pub use key_files::require_intact_keys;
 pub use location::Location;
+#[cfg(feature = "server")]
+pub use place::Place;
 #[cfg(feature = "server")]
 pub use restore::{RestoreRequest, Restored, restore, restore_as_drill, restore_remains};
 #[cfg(feature = "server")]

@@ -11,7 +11,7 @@ use candor_proto::audit_v1::{
 use candor_proto::internal::backup_state::BackupState;
 
 use super::call::Call;
-use super::{Api, convert};
+use super::{Api, BackupWatch, convert};
 use crate::env::Env;
 use crate::error::ApiError;
 
@@ -117,7 +117,12 @@ impl<E: Env> Api<E> {
         metrics.backup_created.set(created);
         metrics.backup_verified.set(verified);
         metrics.backup_rehearsed.set(rehearsed);
-        self.backup.lock().update(state);
+        // A directory's server tells its node at each start whether there is a backup.
+        let env = &self.cluster.env;
+        if state.is_continuous && env.gate().is_none() {
+            BackupWatch::remember(env.disk());
+        }
+        self.backup.update(state, env.monotonic());
         Ok(ReportBackupResponse {})
     }
 }

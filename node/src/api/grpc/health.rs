@@ -109,6 +109,7 @@ impl Alarm {
             self.code,
             AlarmCode::ArchiveDamaged
                 | AlarmCode::ArchiveUnavailable
+                | AlarmCode::BackupSilent
                 | AlarmCode::CertificateExpiring
                 | AlarmCode::CertificateReloadFailed
                 | AlarmCode::ClockUnconfirmed
@@ -351,7 +352,10 @@ impl<E: Env> Api<E> {
             return alarms;
         }
 
-        if let Some(rival) = self.backup.lock().rival() {
+        if let Some(silence) = self.backup.silence(self.cluster.env.monotonic()) {
+            alarms.push(Alarm::new(AlarmCode::BackupSilent, silence));
+        }
+        if let Some(rival) = self.backup.state().rival() {
             alarms.push(Alarm::new(AlarmCode::SecondWriter, rival));
         }
         if let Some(doubt) = self.start_check.doubt() {

@@ -65,9 +65,8 @@ impl<E: Env> Api<E> {
         request_id: &str,
         operation: Operation,
     ) -> Result<u64, ApiError> {
-        if self.is_unwritten_copy() {
-            let message =
-                "this directory was copied or moved, and an entry could start a second history";
+        if self.is_copy() {
+            let message = "this directory is a copy, and an entry could start a second history";
             return Err(ApiError::new(ErrorCode::PermissionDenied, message));
         }
 
@@ -91,7 +90,7 @@ impl<E: Env> Api<E> {
             .max(1);
 
         let mut state = RoundState::NoAnchor;
-        if !self.is_unwritten_copy() {
+        if !self.is_copy() {
             self.rounds.send_modify(|rounds| {
                 state = rounds.request(size, request.is_expected, env.monotonic());
             });
@@ -173,11 +172,8 @@ impl<E: Env> Api<E> {
         })
     }
 
-    fn is_unwritten_copy(&self) -> bool {
-        self.cluster
-            .env
-            .gate()
-            .is_some_and(WriteGate::is_unwritten_copy)
+    fn is_copy(&self) -> bool {
+        self.cluster.env.gate().is_some_and(WriteGate::is_copy)
     }
 }
 

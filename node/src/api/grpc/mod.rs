@@ -16,6 +16,7 @@ mod as_of;
 mod audit;
 mod authorize;
 mod backup;
+mod backup_watch;
 mod batch_read;
 mod cache;
 pub mod call;
@@ -60,7 +61,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use candor_ledger::rules::{self, LogState, Outcome};
 use candor_proto::audit_v1::{Acknowledgement, Recorded};
-use candor_proto::internal::backup_state::BackupState;
 use candor_proto::raft_v1::ForwardRequest;
 use candor_proto::{error_domain, error_metadata, header};
 use prost::Message;
@@ -73,6 +73,7 @@ use tonic_types::StatusExt as _;
 use tracing::{Instrument as _, Span};
 
 pub(crate) use self::admission::NewSubjects;
+pub(crate) use self::backup_watch::BackupWatch;
 use self::call::Call;
 pub(crate) use self::gateways::Gateways;
 pub(crate) use self::health::{SealWatch, TokenFiles};
@@ -133,8 +134,7 @@ pub struct Api<E: Env> {
     pub(crate) token_files: TokenFiles,
     pub(crate) seal_watch: SealWatch,
     pub(crate) start_check: StartCheck,
-    /// What the backup has reported since this node started.
-    pub(crate) backup: parking_lot::Mutex<BackupState>,
+    pub(crate) backup: BackupWatch,
     /// The gateways that poll this node.
     pub(crate) gateways: Gateways,
     /// The rounds that exports ask the anchor for.
@@ -329,6 +329,10 @@ impl<E: Env> Api<E> {
         let call = self
             .admit(&request, method, now)
             .map_err(|error| self.reject(error))?;
+
+        let tenant = [("tenant", call.principal.tenant.clone())];
+        let requests = &self.cluster.metrics.tenant_requests;
+        requests.get_or_create(&tenant).inc();
 
         let span = call.span(method);
         let reject = |error| span.in_scope(|| self.reject(error));

@@ -1,9 +1,10 @@
 //! What a caller should know before it destroys data on a schedule, and after an erasure. It is sent
 //! in the headers of `GetCaller`, which needs no right and records nothing.
 
+use candor_ledger::digest::sha3_256;
 use candor_proto::access_v1::{GetCallerRequest, GetCallerResponse};
 use candor_proto::header;
-use candor_proto::internal::{CLOCK_DOUBT, SILENT_NODES};
+use candor_proto::internal::{CLOCK_DOUBT, HISTORY, SILENT_NODES};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status};
 
@@ -36,15 +37,16 @@ impl<E: Env> Service<E> {
             headers.insert(header::BACKUP_CREATED, backed_up.into());
         }
         if may_erase {
-            self.0.describe_copies(headers);
+            self.0.name_silent_nodes(headers);
         }
+        self.0.describe_backup(headers, may_erase);
         Ok(response)
     }
 }
 
 impl<E: Env> Api<E> {
-    /// Says which copies of the ledger may lack its newest entries.
-    fn describe_copies(&self, headers: &mut MetadataMap) {
+    /// Says which nodes may lack the newest entries.
+    fn name_silent_nodes(&self, headers: &mut MetadataMap) {
         let status = self.cluster.consensus.status();
         let reports = self.cluster.peers.reports();
         let silent: Vec<_> = status
@@ -58,11 +60,28 @@ impl<E: Env> Api<E> {
         {
             headers.insert(SILENT_NODES, nodes);
         }
+    }
 
-        let mut backup = self.backup.lock().clone();
-        // In a directory, the erasure itself has waited for the backup.
-        if self.cluster.env.gate().is_some() {
-            backup.entries = None;
+    /// Says what the backup holds. Erasures and journals wait for it.
+    fn describe_backup(&self, headers: &mut MetadataMap, may_erase: bool) {
+        let mut backup = self.backup.state();
+        if !may_erase {
+            backup.second_writer = None;
+        }
+
+        // A directory's journal is on the ledger's disk, so it keeps nothing, and gets no history.
+        if let Some(gate) = self.cluster.env.gate() {
+            backup.entries = gate.backed_up();
+            backup.is_continuous = backup.entries.is_some();
+        } else if let Ok(log) = self.log_state() {
+            let keys: Vec<_> = log
+                .members
+                .iter()
+                .flat_map(|member| member.cosigner)
+                .collect();
+            if let Ok(history) = format!("{:.16}", hex::encode(sha3_256(&keys))).parse() {
+                headers.insert(HISTORY, history);
+            }
         }
         backup.write(headers);
     }

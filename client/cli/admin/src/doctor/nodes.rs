@@ -286,6 +286,10 @@ fn rate_alarm(code: AlarmCode, message: String) -> Finding {
             Check::Clocks.failed(message, CLOCKS)
         }
         AlarmCode::ClockUnconfirmed => Check::Clocks.warning(message, CLOCKS),
+        AlarmCode::BackupSilent => Check::Backup.failed(
+            message,
+            "start the process that makes it, and see its log (docs/operate/backup.md)",
+        ),
         AlarmCode::SecondWriter => Check::Backup.failed(message, SECOND_WRITER),
         AlarmCode::DiskFull => Check::Disk.failed(message, DISKS),
         AlarmCode::DiskStalled => Check::Disk.failed(message, inspect_disk),

@@ -3,21 +3,24 @@
 //! A copy of its files would write to the same branch. So the location holds only for the directory
 //! that it was given to.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
+use candor_macros::compiled_once;
 use candor_services::anchor::{self, Destination};
 use candor_services::backup::{DirectoryId, Location};
 use candor_services::files::read_text;
-use candor_storage::{file, mount};
+use candor_storage::file;
 use serde::{Deserialize, Serialize};
 
-use super::layout::{ANCHOR_CONFIG, BACKUP};
+use super::layout::{ANCHOR_CONFIG, BACKUP, WRITER};
 
 #[derive(Deserialize, Serialize)]
 struct Remembered {
     location: String,
-    /// Where its disk is mounted, unless it is a bucket.
+    /// Stored files have it, from before the anchor noted where a backup had been.
+    #[serde(default, skip_serializing)]
     mount_point: Option<PathBuf>,
     directory: DirectoryId,
 }
@@ -40,9 +43,6 @@ pub(super) fn open(location: &str) -> anyhow::Result<String> {
 pub(super) fn open_for(directory: &Path, location: &str) -> anyhow::Result<String> {
     if let Ok(Some(last)) = read(directory)
         && Path::new(&last.location) == std::path::absolute(location)?
-        && last
-            .mount_point
-            .is_some_and(|point| mount::require(&point).is_err())
     {
         return Ok(last.location);
     }
@@ -55,22 +55,19 @@ pub fn backup_location(directory: &Path) -> anyhow::Result<Option<String>> {
         return Ok(Some(own));
     }
 
-    let path = directory.canonicalize()?;
-    let remembered = read(directory)?.filter(|remembered| remembered.directory.path == path);
+    let own = DirectoryId::of(directory)?;
+    let is_own = |last: &Remembered| last.directory.path == own.path || last.directory.is(&own);
+    let remembered = read(directory)?.filter(is_own);
     Ok(remembered.map(|remembered| remembered.location))
 }
 
 /// Remembers a given location, or recalls the last one.
 pub(super) fn destination(given: Option<String>) -> anyhow::Result<Destination> {
-    // A service gives its location at every start, also when the disk is missing.
-    if let Ok(Some(last)) = read(Path::new("."))
-        && given.as_ref().is_none_or(|given| *given == last.location)
-        && let Some(Err(error)) = last.mount_point.as_deref().map(mount::require)
+    let here = Path::new(".");
+    if let Ok(Some(last)) = read(here)
+        && last.mount_point.is_some()
     {
-        return Ok(Destination::Unusable(format!(
-            "nothing is backed up, because {error}: mount the disk. If it is gone \
-             for good, delete the ledger's `{BACKUP}`, and pass `--backup` again"
-        )));
+        anchor::backup_place(Path::new(ANCHOR_CONFIG), &last.location)?.mark_used()?;
     }
 
     let Some(location) = given else {
@@ -78,56 +75,57 @@ pub(super) fn destination(given: Option<String>) -> anyhow::Result<Destination> 
             Destination::Unusable(format!("nothing is backed up: {error:#}"))
         }));
     };
+    remember(here, location.clone())?;
+    Ok(Destination::Given(location))
+}
 
-    let remembered = Remembered {
-        mount_point: mount::point_of(Path::new(&location)).ok(),
-        location,
-        directory: DirectoryId::of(Path::new("."))?,
+/// Describes the loss of a backup in a directory, as when its disk is not mounted. A bucket is left to
+/// the anchor, because it may be slow.
+#[compiled_once]
+pub(super) async fn loss(location: &str) -> Option<String> {
+    if location.contains("://") {
+        return None;
+    }
+    let checked = async {
+        let place = anchor::backup_place(Path::new(ANCHOR_CONFIG), location)?;
+        place.require_backup(&place.open(None)?).await
     };
-    file::replace(Path::new(BACKUP), toml::to_string(&remembered)?)
-        .with_context(|| format!("cannot write `{BACKUP}`"))?;
-    Ok(Destination::Given(remembered.location))
+    checked.await.err().map(|error| error.to_string())
 }
 
-/// Lets a server wait for a missing disk, which at boot may be mounted a little later.
-pub(super) fn await_disk(destination: Destination) -> Destination {
-    let here = Path::new(".");
-    if matches!(destination, Destination::Unusable(_))
-        && let Ok(Some(last)) = read(here)
-        && DirectoryId::of(here).is_ok_and(|own| own == last.directory)
+/// Gives the backup to a directory that was renamed, or chosen in place of its original.
+pub(super) fn claim(directory: &Path) -> anyhow::Result<()> {
+    let writer = fs::read(directory.join(WRITER)).unwrap_or_default();
+    if let Ok(writer) = serde_json::from_slice::<DirectoryId>(&writer)
+        && let Ok(Some(last)) = read(directory)
+        && last.directory.is(&writer)
     {
-        return Destination::Awaited(last.location, require_disk);
+        remember(directory, last.location)?;
     }
-    destination
+    Ok(())
 }
 
-fn require_disk() -> anyhow::Result<()> {
-    match destination(None)? {
-        Destination::Unusable(reason) => bail!(reason),
-        _ => Ok(()),
-    }
+fn remember(directory: &Path, location: String) -> anyhow::Result<()> {
+    let remembered = Remembered {
+        location,
+        mount_point: None,
+        directory: DirectoryId::of(directory)?,
+    };
+    file::replace(&directory.join(BACKUP), toml::to_string(&remembered)?)
+        .with_context(|| format!("cannot write `{BACKUP}`"))
 }
 
 fn recall() -> anyhow::Result<Destination> {
     let here = Path::new(".");
-    let Some(Remembered {
-        location,
-        directory,
-        ..
-    }) = read(here)?
-    else {
+    let Some(last) = read(here)? else {
         return Ok(Destination::None);
     };
     ensure!(
-        directory == DirectoryId::of(here)?,
-        "this directory was moved or copied. Only if the original is gone, pass \
-         `--backup {location}` to `candor serve` again"
+        last.directory.is(&DirectoryId::of(here)?),
+        "this directory is a copy. Only if the original is gone, pass `--backup {}` to `candor serve`",
+        last.location
     );
-
-    // A disk that is not mounted must not get a new backup in its place.
-    let create = false;
-    Location::open(&location, None, create)?;
-    Ok(Destination::Remembered(location))
+    Ok(Destination::Remembered(last.location))
 }
 
 fn read(directory: &Path) -> anyhow::Result<Option<Remembered>> {

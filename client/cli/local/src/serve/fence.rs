@@ -14,8 +14,8 @@ use candor_storage::file;
 use tokio::time::Instant;
 
 use super::backup::backup_location;
-use super::layout;
 use super::node::Node;
+use super::{layout, original};
 
 /// The time between two looks at the backup. A bucket charges for each.
 const DIRECTORY_POLL_INTERVAL: Duration = Duration::from_secs(3);
@@ -79,7 +79,21 @@ pub async fn choose(directory: &Path, program: &Path) -> anyhow::Result<Vec<Stri
         "`{}` is not a ledger's directory",
         directory.display()
     );
-    let location = backup_location(directory)?.context("the directory has no backup")?;
+    let mut ended = Vec::new();
+    if let Some(original) = original::of_copy(directory) {
+        original::replace(directory, &original)?;
+        ended.push(format!(
+            "the original, which was in `{}`",
+            original.path.display()
+        ));
+    }
+    let Some(location) = backup_location(directory)? else {
+        anyhow::ensure!(
+            !ended.is_empty(),
+            "the directory is no copy, and has no backup"
+        );
+        return Ok(ended);
+    };
 
     let ledger = LocalLedger::open_with(directory, program).await?;
     let chosen = async {
@@ -98,7 +112,7 @@ pub async fn choose(directory: &Path, program: &Path) -> anyhow::Result<Vec<Stri
     };
     let rivals = chosen.await;
     ledger.close().await;
-    let rivals = rivals?;
+    ended.extend(rivals?);
 
     for name in [layout::FENCED, LedgerDirectory::RIVAL] {
         drop(fs::remove_file(directory.join(name)));
@@ -108,7 +122,7 @@ pub async fn choose(directory: &Path, program: &Path) -> anyhow::Result<Vec<Stri
     }
     // Its next server then copies again what the others have erased from its branch.
     file::replace(&directory.join(layout::UNFINISHED), "")?;
-    Ok(rivals)
+    Ok(ended)
 }
 
 /// Makes a file have this text, or not exist.

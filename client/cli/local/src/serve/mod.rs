@@ -50,6 +50,7 @@ mod layout;
 mod locks;
 mod node;
 mod on_demand;
+mod original;
 mod paths;
 mod restore;
 mod set_aside;
@@ -120,22 +121,20 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
             bail!(message);
         }
 
-        let mut backup_problem = None;
-        let backup = match &destination {
-            Destination::Given(to) => {
-                create_key_for_new_backup(to).await?;
-                Some(to.clone())
-            }
-            Destination::Remembered(to) | Destination::Awaited(to, _) => Some(to.clone()),
-            Destination::Unusable(reason) => {
-                warn(reason);
-                backup_problem = Some(reason.clone());
-                None
-            }
-            Destination::None => None,
+        let (backup, backup_problem) = match &destination {
+            Destination::Given(to) | Destination::Remembered(to) => match backup::loss(to).await {
+                Some(problem) => (None, Some(problem)),
+                None => (Some(to.clone()), None),
+            },
+            Destination::Unusable(reason) => (None, Some(reason.clone())),
+            Destination::None => (None, None),
         };
+        if let Some(problem) = &backup_problem {
+            warn(problem);
+        } else if let Destination::Given(to) = &destination {
+            create_key_for_new_backup(to).await?;
+        }
 
-        let destination = backup::await_disk(destination);
         let ready = locks::announce_ready(&directory).await?;
 
         // Dropping the set ends the console.

@@ -12,10 +12,11 @@ use candor_client::internal::{ClientExt as _, DirectoryLock, FlushProgress, Ledg
 use candor_gateway::{Backlog, Journal, Settings};
 use candor_macros::compiled_once;
 use candor_runtime::stop_signal;
+use candor_services::anchor::Destination;
 
 use super::node::{self, Node};
 use super::writing::{self, Mode};
-use super::{backup, layout, locks, prepare};
+use super::{backup, layout, locks, original, prepare};
 
 /// A start empties a log that has grown beyond this.
 const LOG_LEN_MAX: u64 = 1 << 20;
@@ -49,7 +50,14 @@ pub async fn run_on_demand(directory: &Path, log_to: impl FnOnce(File)) -> anyho
     log_to(open_log()?);
     let services = async |node: &Node| {
         let serving = Box::pin(serve(&directory, node));
-        writing::with_anchor(node, backup::destination(None)?, Mode::OnDemand, serving).await
+        // A short run does not wait for a disk.
+        let mut destination = backup::destination(None)?;
+        if let Destination::Remembered(location) = &destination
+            && let Some(problem) = backup::loss(location).await
+        {
+            destination = Destination::Unusable(problem);
+        }
+        writing::with_anchor(node, destination, Mode::OnDemand, serving).await
     };
     // The client that reads standard error may be gone by now.
     Box::pin(node::run_during(services))
@@ -69,7 +77,7 @@ pub async fn run_on_demand(directory: &Path, log_to: impl FnOnce(File)) -> anyho
 #[compiled_once]
 async fn serve(directory: &LedgerDirectory, node: &Node) -> anyhow::Result<()> {
     let stop = stop_signal()?;
-    if writing::is_copy() {
+    if original::is_copy() {
         node.gate.mark_copy();
     }
     let is_writer = node.gate.is_open() || writing::has_unfinished_work();

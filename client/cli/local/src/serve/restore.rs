@@ -172,7 +172,7 @@ async fn choose_branch<'a>(
 async fn require_original_gone(branch: &Location, target: &Path) -> anyhow::Result<()> {
     if let Some(original) = DirectoryId::of_branch(branch).await?
         && original.has_records()
-        && DirectoryId::of(target).ok().as_ref() != Some(&original)
+        && !DirectoryId::of(target).is_ok_and(|target| original.is(&target))
     {
         bail!(
             "the ledger is still in `{}`. To practise, add `--drill`. If it is damaged, {}",

@@ -11,14 +11,14 @@ use candor_client::operator::AlarmCode;
 use candor_macros::compiled_once;
 use candor_services::anchor::{self, Destination, DirectoryBackup};
 use candor_services::backup::keys::Owner;
-use candor_services::backup::{self, DirectoryId, Location, Rival};
+use candor_services::backup::{self, Location, Rival};
 use candor_storage::file;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::clock::ClockWatch;
 use super::fence::{self, Fence};
 use super::node::Node;
-use super::{backup_location, keys, layout, warn};
+use super::{backup_location, keys, layout, original, warn};
 
 /// A write waits this long for a backup that does not respond at all.
 const REACH_TIMEOUT: Duration = Duration::from_secs(4);
@@ -65,21 +65,12 @@ pub(super) async fn decide(node: &Node) -> anyhow::Result<()> {
         return Ok(());
     }
 
-    if is_copy() {
-        warn(
-            "this directory was copied or moved, and is now written to. Delete either it or the \
-             original: an auditor cannot tell two histories from a forgery",
-        );
+    if let Some(message) = original::refusal()? {
+        node.gate.refuse(message);
+        return Ok(());
     }
-    let id = serde_json::to_vec(&DirectoryId::of(Path::new("."))?)?;
-    if node.gate.is_copy() && anchor::has_witnesses(Path::new(layout::ANCHOR_CONFIG)) {
-        // It goes on counting as a copy.
-        warn(
-            "its witnesses are not asked. Only if the original is gone, run `candor serve` on it once",
-        );
-    } else if fs::read(layout::WRITER).ok().as_ref() != Some(&id) {
-        file::replace(Path::new(layout::WRITER), id)?;
-    }
+
+    original::claim(Path::new("."))?;
     file::replace(Path::new(layout::UNFINISHED), "")?;
     node.gate.open();
     Ok(())
@@ -119,13 +110,7 @@ async fn reach_backup() -> anyhow::Result<()> {
 /// Returns whether the last writer was killed, or could not finish its backup. A copy leaves that to
 /// the original.
 pub(super) fn has_unfinished_work() -> bool {
-    Path::new(layout::UNFINISHED).exists() && !is_copy()
-}
-
-pub(super) fn is_copy() -> bool {
-    let writer =
-        serde_json::from_slice::<DirectoryId>(&fs::read(layout::WRITER).unwrap_or_default());
-    writer.is_ok_and(|writer| DirectoryId::of(Path::new(".")).is_ok_and(|own| own != writer))
+    Path::new(layout::UNFINISHED).exists() && !original::is_copy()
 }
 
 /// Returns the backup's location, if it goes on after the directory's last entry.

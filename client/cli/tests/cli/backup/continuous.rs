@@ -8,7 +8,7 @@ use candor_ledger::digest::sha3_256;
 use candor_local::{Cluster, Setup};
 use candor_node::api::principal::Right;
 
-use super::erased::{erase, is_on_disk};
+use super::erased::{erase, fingerprint, is_on_disk};
 use super::{
     audit_ledger, client_of, files, output, ready, refused, run, spawn, start, until, wait_for,
     write,
@@ -112,7 +112,13 @@ async fn a_witness_waits_for_the_backup_until_that_has_stalled_for_too_long() {
         "backup restore --from copy --folder restored --trust policy",
     );
     assert!(is_on_disk(&root.join("restored/values"), &output(0)));
-    erase(&cluster, 0);
+
+    // Without the anchor, no erasure is complete.
+    let subject = fingerprint(&cluster, 0);
+    let flags = "--reason gdpr-17 --approver officer --config client.toml";
+    let line = format!("erase {subject} {flags}");
+    let erased = candor(root).args(line.split(' ')).output().unwrap();
+    assert_eq!(erased.status.code(), Some(1));
     run(root, CREATE);
     assert!(!is_on_disk(&root.join("copy"), &output(0)));
 }

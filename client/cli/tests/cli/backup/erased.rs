@@ -15,7 +15,7 @@ pub(super) fn is_on_disk(folder: &Path, text: &str) -> bool {
         .any(|file| contains(fs::read(file).unwrap()))
 }
 
-fn fingerprint(cluster: &Cluster, seed: u64) -> String {
+pub(super) fn fingerprint(cluster: &Cluster, seed: u64) -> String {
     let client = cluster.client("service-a").unwrap();
     client.fingerprint(&fields(seed)).unwrap().to_string()
 }

@@ -153,10 +153,9 @@ pub(super) async fn confirm(
             rules = Box::pin(early_erasure::rules_broken_by(&shared, &client, target)).await?;
         }
 
-        let mut erasure = client
+        let erasure = client
             .run_reviewed_erasure(target, &review, &reason, &approver)
             .await?;
-        candor_client::internal::wait_for_backup(&client, &mut erasure).await;
         Box::pin(early_erasure::resolve(&client, &rules, &reason)).await;
         Ok(describe_erasure(&erasure, &client))
     };

@@ -101,9 +101,7 @@ fn an_added_party_vouches_for_the_next_export_and_is_named_when_it_is_down() {
     server.signal(rustix::process::Signal::TERM);
     server.0.wait().unwrap();
     assert!(shell(root, "cp -a ledger copy").status.success());
-    for _ in 0..2 {
-        assert!(run(0, "record add x --field=model=m --config copy").contains("not asked"));
-    }
+    assert!(run(1, "record add x --field=model=m --config copy").contains("is a copy"));
     add("loan-2");
     run(0, "verify ledger");
     drop(partner);
