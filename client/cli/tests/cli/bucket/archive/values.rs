@@ -131,9 +131,7 @@ async fn a_content_in_a_locked_bucket_is_served_until_an_erasure_destroys_its_ke
 
     let silent = minio.fall_silent();
     let refused = read_with_an_early_deadline(&cluster, OUTPUT).await;
-    let is_named = refused
-        .message()
-        .contains("no response in time");
+    let is_named = refused.message().contains("no response in time");
     assert!(is_named, "{refused}");
 
     drop(silent);
