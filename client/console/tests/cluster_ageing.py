@@ -9,8 +9,10 @@ import contextlib
 import http.server
 import json
 import os
+import random
 import shutil
 import signal
+import socket
 import subprocess
 import threading
 import unittest
@@ -19,7 +21,7 @@ from dataclasses import dataclass, field
 from unittest import mock
 
 import candor
-from support import CANDOR, CONSOLE, free_port, use_directories, wait_for
+from support import CANDOR, CONSOLE, use_directories, wait_for
 from test_ageing import (
     BUCKET_SEEDS,
     EXTRA_STEPS,
@@ -53,6 +55,18 @@ client = "gateway-client.toml"
 folder = "journal"
 routes = [{{ name = "default", upstream = "http://127.0.0.1:{provider}/v1" }}]
 """
+
+
+# Each is used once, and lies below those that outgoing connections take while a node is down.
+PORTS = iter(random.sample(range(10_000, 20_000), 10_000))
+
+
+def free_port():
+    for port in PORTS:
+        with socket.socket() as probe, contextlib.suppress(OSError):
+            probe.bind(("127.0.0.1", port))
+            return port
+    raise RuntimeError("no port is free")
 
 
 class Provider(http.server.BaseHTTPRequestHandler):
