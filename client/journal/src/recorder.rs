@@ -129,10 +129,11 @@ impl Recorder {
     pub async fn run(&self) {
         let mut sender = self.sender.lock().await;
         let mut letters = DeadLetterManager::new(Arc::clone(&self.journal));
+        // An earlier process may have sent this many.
+        let uncertain_max = self.journal.requeued + OPEN_SEGMENTS_MAX;
         let mut progress = Progress {
             open: VecDeque::new(),
-            // An earlier process may have had this many in progress.
-            uncertain: self.journal.sealed_count().clamp(1, OPEN_SEGMENTS_MAX),
+            uncertain: self.journal.sealed_count().clamp(1, uncertain_max),
             next_seal: Instant::now(),
             kept: Kept::open(self.client.clone(), Arc::clone(&self.journal)),
         };

@@ -150,13 +150,13 @@ impl<E: Env> Cluster<E> {
         };
         let nodes: Vec<_> = log.members.iter().map(|member| member.node).collect();
         // The removal of a member that is down may be the only way to seal again.
-        if nodes.len() <= 2 || !nodes.contains(&leaving) || !self.can_cosign(leaving) {
+        if nodes.len() <= 2 || !nodes.contains(&leaving) || !self.responds(leaving) {
             return Ok(());
         }
 
         let absent: Vec<_> = nodes
             .iter()
-            .filter(|node| !self.can_cosign(**node))
+            .filter(|node| !self.responds(**node))
             .map(NodeId::to_string)
             .collect();
         if nodes.len() - absent.len() > majority(nodes.len()) {
@@ -170,10 +170,13 @@ impl<E: Env> Cluster<E> {
     }
 
     fn can_cosign(&self, node: NodeId) -> bool {
+        node == self.own.node || (self.responds(node) && self.require_caught_up(node.0).is_ok())
+    }
+
+    fn responds(&self, node: NodeId) -> bool {
         let peers = self.consensus.status().peers;
         let silent = peers.get(&node.0).and_then(|peer| peer.silent);
-        let responds = silent.is_some_and(|silent| silent < SILENCE_MAX);
-        node == self.own.node || (responds && self.require_caught_up(node.0).is_ok())
+        node == self.own.node || silent.is_some_and(|silent| silent < SILENCE_MAX)
     }
 
     fn require_caught_up(&self, node: u64) -> Result<(), ApiError> {

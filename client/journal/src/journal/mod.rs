@@ -62,6 +62,8 @@ pub struct Journal {
     name: String,
     pub(crate) folder: PathBuf,
     pub(crate) max_bytes: u64,
+    /// The number of segments that an earlier process has recorded once, and then put back.
+    pub(crate) requeued: usize,
     jobs: mpsc::Sender<Job>,
     state: Arc<Mutex<State>>,
     /// These numbers only have to be distinct within a segment.
@@ -158,6 +160,8 @@ impl Journal {
             Arc::clone(&changed),
         )?;
 
+        let segments = replay.segments.iter();
+        let requeued = segments.filter(|segment| !segment.has_header).count();
         for mut segment in replay.segments {
             let path = segment_path(folder, segment.number);
             if segment.is_damaged {
@@ -180,6 +184,7 @@ impl Journal {
             name,
             folder: folder.to_owned(),
             max_bytes: options.max_bytes,
+            requeued,
             jobs,
             state,
             next_ingest: AtomicU64::new(FIRST_INGEST_NUMBER),

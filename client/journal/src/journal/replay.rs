@@ -36,6 +36,8 @@ pub(super) struct SegmentSummary {
     pub(super) number: u64,
     pub(super) size: Size,
     pub(super) is_damaged: bool,
+    /// Only one that was kept for the backup, and then put back, has none.
+    pub(super) has_header: bool,
     /// The numbers that still have lines, although the ledger has their records.
     pub(super) recorded: BTreeSet<u64>,
 }
@@ -108,6 +110,7 @@ impl Replay {
             };
 
             match &event {
+                Event::Header(..) => segment.has_header = true,
                 Event::Finished(batch, _) | Event::Ingested(batch, _) => {
                     pending.insert(*batch);
                 }

@@ -10,7 +10,7 @@ use candor_gateway::Journal;
 use candor_services::files::read_text;
 use candor_storage::file;
 
-use super::{backup_location, configs, gateway, layout, locks, paths};
+use super::{backup_location, configs, gateway, layout, locks, original, paths};
 
 /// A ledger that nobody can serve for as long as this process runs.
 pub struct Handover {
@@ -42,6 +42,10 @@ impl Handover {
             );
         }
 
+        ensure!(
+            original::of_copy(root).is_none(),
+            "`{name}` is a copy: if it is to replace the original, run `candor backup choose` on it first"
+        );
         if let Ok(rival) = read_text(&root.join(LedgerDirectory::RIVAL)) {
             bail!(rival);
         }
