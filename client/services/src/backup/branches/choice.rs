@@ -35,13 +35,18 @@ impl Branches {
             };
             // The audit reports what cannot be read.
             let manifest = branch.manifest().await.ok()?;
+            // Even if its end is damaged, or an older branch would be restored in its place.
+            if has_member_of(&branch.changes, policy) && !manifest.generations.is_empty() {
+                return Some(position);
+            }
+
             let Some(end) = ends_of(&branch.location, &manifest).await.ok()?.pop() else {
                 continue;
             };
 
             let note = Note::parse(&end.note).ok()?;
             let accepted = policy.without_witnessed().check(&note).accepted().is_some();
-            if accepted || has_member_of(&branch.changes, policy) {
+            if accepted {
                 return Some(position);
             }
 
