@@ -17,7 +17,7 @@ CHUNK_BYTES = 1 << 20
 
 NODE = """
 node = {{ id = {id}, folder = "node-{id}" }}
-listen = {{ client = "127.0.0.1:{client}", peer = "127.0.0.1:{peer}" }}
+listen = {{ client = "127.0.0.1:{client}", peer = "127.0.0.1:{peer}", http = "127.0.0.1:{http}" }}
 advertise = {{ peer = "127.0.0.1:{relay}" }}
 keys = {{ tokens = "tokens", log = "log.key" }}
 """
@@ -65,19 +65,20 @@ def cluster(candor: Path, folder: Path, base_port: int, round_trip_ms: int) -> I
     keys = [candor, "ops", "keys"]
     run(*keys, "generate", "--origin=bench.example/regions", "--out", folder / "log.key")
     grant = ["--tenant=bench", "--actor=bench", "--rights=read,write,operate"]
-    run(*keys, "token", "--file", folder / "tokens", *grant, "--out", folder / "token")
+    run(*keys, "token", "--file", folder / "tokens", *grant, "--out", folder / "operator.token")
 
-    ports = {node: base_port + 3 * node for node in NODES}
+    ports = {node: base_port + 4 * node for node in NODES}
     endpoints = json.dumps([f"http://127.0.0.1:{port}" for port in ports.values()])
-    config = folder / "client.toml"
-    settings = 'tenant = "bench"\ntoken_file = "token"\npolicy_file = "policy"\n'
+    config = folder / "operator.toml"
+    settings = 'tenant = "bench"\ntoken_file = "operator.token"\npolicy_file = "policy"\n'
     config.write_text(f"endpoints = {endpoints}\n{settings}")
 
     with contextlib.ExitStack() as stack:
         stack.enter_context(relays({port + 2: port + 1 for port in ports.values()}, round_trip_ms))
         for node, port in ports.items():
             file = folder / f"node-{node}.toml"
-            file.write_text(NODE.format(id=node, client=port, peer=port + 1, relay=port + 2))
+            text = NODE.format(id=node, client=port, peer=port + 1, relay=port + 2, http=port + 3)
+            file.write_text(text)
             command = [candor, "ops", "node", "--config", file]
             stack.enter_context(server(port, file.with_suffix(".log"), *command))
         run(candor, "cluster", "init", "--config", config, "--policy-out", folder / "policy")
@@ -90,7 +91,7 @@ def measure_regions(programs: Path, folder: Path, port: int, clients: int) -> Fi
         nodes = cluster(programs / "candor", folder / f"{round_trip_ms}ms", port, round_trip_ms)
         with nodes as config:
             flags = [f"--clients=1,{clients}", "--seconds=10", "--value-bytes=300"]
-            table = run(programs / "candor-jepsen", "throughput", "--config", config, *flags)
+            table = run(programs / "candor-jepsen", "bench", "--config", config, *flags)
 
         # A row has the number of callers, the rate and the median. Lookups come first.
         rows = [row for line in table.splitlines() if (row := line.split()) and row[0].isdigit()]
